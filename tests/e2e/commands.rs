@@ -1,10 +1,11 @@
 //! What becomes of messages that commands publish and consume.
 
-use crate::harness::{Cluster, run};
+use crate::harness::{Cluster, PATIENCE, run};
 use anyhow::{Context, Result};
 use quorate_client::v1::{BacklogLimit, SubscriptionConfig, TopicConfig};
-use quorate_client::{Message, PublisherOptions};
+use quorate_client::{ConsumerOptions, Message, PublisherOptions};
 use serde_json::Value;
+use tokio::time::timeout;
 
 /// How a command ended, and what it said to scripts: its results, or its error.
 async fn quorate(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i32>, Vec<Value>)> {
@@ -25,6 +26,9 @@ async fn what_commands_say_of_messages_is_what_becomes_of_them() -> Result<()> {
     publish_says_that_a_message_was_discarded(&cluster).await?;
     rejected_message_stays_until_it_is_redriven(&cluster).await?;
     move_acknowledges_only_what_was_stored(&cluster).await?;
+    configure_keeps_other_settings_and_asks_before_it_deletes(&cluster).await?;
+    subscription_is_configured_while_a_consumer_is_attached(&cluster).await?;
+    restarted_worker_uses_up_no_attempts_of_prefetched_messages(&cluster).await?;
     cluster.finish().await
 }
 
@@ -160,5 +164,61 @@ async fn move_acknowledges_only_what_was_stored(cluster: &Cluster) -> Result<()>
     let (_, taken) = quorate(cluster, &["consume", "shipping", "--count", "1"]).await?;
     let shown = [&taken[0]["payload"], &taken[0]["topic"], &taken[0]["headers"]];
     assert_eq!(shown, [&Value::from("a book"), &Value::from("books"), &Value::Null]);
+    Ok(())
+}
+
+async fn configure_keeps_other_settings_and_asks_before_it_deletes(cluster: &Cluster) -> Result<()> {
+    let client = cluster.client(0)?;
+    let topic = async || client.describe_topic("prices").await?.topic.context("no topic");
+    cluster.done(&["topic", "create", "prices", "--compact"]).await?;
+    cluster.done(&["publish", "prices", "7", "--key", "tea"]).await?;
+    cluster.done(&["topic", "configure", "prices", "--ttl", "5m"]).await?;
+    cluster.refused(&["topic", "configure", "prices", "--compact=false"], 1, "WOULD_DELETE_MESSAGES").await?;
+    let both = TopicConfig { compacted: true, ttl_ms: Some(300_000), ..Default::default() };
+    assert_eq!((topic().await?.config, topic().await?.messages), (Some(both), 1));
+    let (_, said) =
+        quorate(cluster, &["topic", "configure", "prices", "--compact=false", "--ttl", "none", "--yes"])
+            .await?;
+    assert_eq!(said[0]["deleted"]["messages"], 1);
+    assert_eq!((topic().await?.config, topic().await?.messages), (Some(TopicConfig::default()), 0));
+    Ok(())
+}
+
+async fn subscription_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> Result<()> {
+    cluster.topic("jobs").await?;
+    let client = cluster.client(0)?;
+    let mut consumer = client.consume("jobs", ConsumerOptions::default()).await?;
+    let configure = async |options: &str| {
+        let command = format!("subscription configure jobs {options}");
+        cluster.done(&command.split(' ').collect::<Vec<_>>()).await
+    };
+    configure("--max-attempts 1 --topic jobs --filter urgent").await?;
+    let (_, described) = quorate(cluster, &["subscription", "describe", "jobs"]).await?;
+    assert_eq!(described[0]["backoff"], "exponential:100ms:1m");
+    configure("--backoff none --lease-timeout 1m --dead-letter-topic none --dead-letter-expired").await?;
+    configure("--dead-letter-age 1d --dead-letter-messages-max 5 --dead-letter-bytes-max 1MB").await?;
+    configure("--backlog-messages-max 9 --backlog-bytes-max 1MB --when-full drop-oldest").await?;
+    let publisher = client.publisher(PublisherOptions::default());
+    for subject in ["routine", "urgent"] {
+        publisher.publish("jobs", Message::new("x").subject(subject)).await?;
+    }
+    timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??.nack().await?;
+    let ledger = cluster.ledger("jobs").await?;
+    assert_eq!((ledger.routed, ledger.dead, consumer.attachment().borrow().generation), (1, 1, 1));
+    Ok(())
+}
+
+async fn restarted_worker_uses_up_no_attempts_of_prefetched_messages(cluster: &Cluster) -> Result<()> {
+    cluster.topic("letters").await?;
+    let client = cluster.client(0)?;
+    let batch = (0..100).map(|_| Message::new("x"));
+    client.publisher(PublisherOptions::default()).publish_batch("letters", batch).await?;
+    for offset in 0..5 {
+        let mut consumer = client.consume("letters", ConsumerOptions::default()).await?;
+        let delivery = timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??;
+        assert_eq!((delivery.offset, delivery.attempt), (offset, 1));
+        delivery.ack().await?;
+        consumer.close().await;
+    }
     Ok(())
 }

@@ -47,6 +47,7 @@ pub const BUGS: &[&str] = &[
     "a message is not looked at for its headers",
     "compaction copies another message",
     "compaction lets go of what is the newest",
+    "a dead letter is replaced by its neighbour",
     "gathering mixes up messages",
     "a reply is taken for another one",
     "expire nodes too early",

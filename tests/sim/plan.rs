@@ -153,6 +153,7 @@ fn config(rng: &mut Rng) -> Config {
         operation_timeout: rng.ms(1_000, 2_000),
         disk_free_bytes_min: 64 << 10,
         compaction_bytes_min: rng.between(200, 4_000),
+        compaction_interval: Duration::from_millis(300),
         consensus: ConsensusOptions {
             heartbeat_interval: Duration::from_millis(heartbeat),
             election_timeout_min: Duration::from_millis(election),

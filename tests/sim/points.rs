@@ -16,6 +16,7 @@ pub const POINTS: &[&str] = &[
     "damaged entry found",
     "damaged entry repaired",
     "dead letter stored",
+    "dead letters redriven and checked",
     "entry carried",
     "flipped bit corrected",
     "former session of a producer refused",
@@ -35,9 +36,11 @@ pub const POINTS: &[&str] = &[
     "machine version raised",
     "mandatory publish refused",
     "message delayed",
+    "message delivered alone",
     "message expired",
     "message known by its id",
     "message passed on to another topic",
+    "message released",
     "message scheduled",
     "message superseded",
     "messages selected by their headers",
@@ -72,6 +75,7 @@ pub const POINTS: &[&str] = &[
     "stood in the place of a leader that ended",
     "torn tail cut",
     "unsent grant returned",
+    "unsettled messages compacted",
 ];
 
 /// The points that were never reached.

@@ -79,23 +79,6 @@ impl Client {
         changed.await.map(drop)
     }
 
-    /// Replaces all settings of a topic.
-    ///
-    /// # Errors
-    /// [`CallError`]: `TOPIC_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn configure_topic(&self, topic: &str, config: v1::TopicConfig) -> Result<(), CallError> {
-        let request = v1::ConfigureTopicRequest {
-            namespace: self.here(),
-            topic: topic.to_owned(),
-            config: Some(config),
-            number: None,
-            shard: None,
-        };
-        let changed =
-            self.change(request, |mut admin, request| async move { admin.configure_topic(request).await });
-        changed.await.map(drop)
-    }
-
     /// Deletes a topic with its bindings; what is unsettled of it is counted as purged.
     ///
     /// # Errors

@@ -54,6 +54,7 @@ mod quotas;
 mod reader;
 mod requester;
 mod routing;
+mod settings;
 mod users;
 
 pub use backup::{
@@ -76,3 +77,4 @@ pub use quorate_wire::v1;
 pub use quorate_wire::{ClientFiles, ClientTls, Connect, KeyFiles, TlsError, TlsNet};
 pub use reader::{ReadFrom, ReadOptions, Reader, StoredMessage};
 pub use routing::Headers;
+pub use settings::{ConfigureMode, SubscriptionSettings, TopicSettings};

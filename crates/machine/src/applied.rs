@@ -3,6 +3,7 @@
 use crate::backup::ContentHash;
 use crate::ended::Ended;
 use crate::op::DeadLetterRange;
+use crate::settings::Deletion;
 use quorate_types::{ConsumerId, GroupId, LogId, NamespaceId, NodeId, Refusal, SessionId, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -109,6 +110,8 @@ pub enum Answer {
         /// this request are not part of it. `None`: all are done.
         left: Option<DeadLetterRange>,
     },
+    /// To `ConfigureTopic` and `ConfigureSubscription`.
+    Configured(Deletion),
 }
 
 /// Consecutive messages of a publish that were stored nowhere: no subscription matched them, and no topic that they reached

@@ -5,10 +5,9 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// What a message waits before it is delivered again, when its lease ended by a nack or by its timeout.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Backoff {
     /// Nothing: it is ready at once.
-    #[default]
     None,
     /// The same after each attempt.
     Fixed {
@@ -29,6 +28,13 @@ pub enum Backoff {
         /// Never longer than this.
         max: Duration,
     },
+}
+
+impl Default for Backoff {
+    /// A short failure delays a message only briefly. A message that always fails is soon tried only once a minute.
+    fn default() -> Self {
+        Self::Exponential { first: Duration::from_millis(100), max: Duration::from_secs(60) }
+    }
 }
 
 impl Backoff {

@@ -6,12 +6,13 @@ use quorate_types::TopicName;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A topic's settings. A settled message is kept while either retention keeps it; an unsettled one always is.
+/// A topic's settings. A settled message is retained until it exceeds either retention limit, and not at all if there is no
+/// limit. An unsettled message is always kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfig {
-    /// Keep settled messages for readers and late subscriptions for so long. `None`: not for their age.
+    /// Maximum age of retained messages.
     pub retention_age: Option<Duration>,
-    /// Keep the newest so many bytes of blocks that were published. `None`: not for their size.
+    /// Maximum size of the retained messages, counted from the newest.
     pub retention_bytes: Option<u64>,
     /// How long a message may wait to be processed, unless it says a shorter time itself. At least 1 ms; `None`: for ever.
     pub ttl: Option<Duration>,
@@ -30,14 +31,22 @@ pub struct TopicConfig {
     pub spread_by_key: bool,
 }
 
+impl TopicConfig {
+    /// Whether settled messages are retained at all.
+    pub(crate) fn has_retention(&self) -> bool {
+        self.retention_age.is_some() || self.retention_bytes.is_some()
+    }
+}
+
 /// A subscription's settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionConfig {
     /// A lease that is not settled for so long ends, and the message is delivered again. Default 30 minutes
     /// (RabbitMQ's delivery acknowledgement timeout): a consumer that dies is noticed by its connection.
     pub lease_timeout: Duration,
-    /// How often a message is sent at most. One whose last attempt ends without an ack, however it ends, is a dead letter.
-    /// At least 1; `None`: as often as it takes.
+    /// Number of failed attempts after which a message becomes a dead letter. At least 1; `None`: no limit.
+    ///
+    /// If the last attempt ends by a crash or a timeout of a consumer with several messages, each is delivered once more, alone.
     pub max_attempts: Option<u32>,
     /// What a message waits whose lease ended by a nack or by its timeout.
     pub backoff: Backoff,
@@ -63,7 +72,7 @@ impl Default for SubscriptionConfig {
         Self {
             lease_timeout: Duration::from_secs(30 * 60),
             max_attempts: None,
-            backoff: Backoff::None,
+            backoff: Backoff::default(),
             dead_letter_topic: None,
             dead_letters: DeadLetterLimits::default(),
             dead_letter_expired: false,

@@ -36,6 +36,7 @@ mod publishes;
 mod quota;
 mod rows;
 mod sessions;
+mod settings;
 mod settlement;
 #[cfg(test)]
 mod shapes;
@@ -60,7 +61,8 @@ pub use ledger::Ledger;
 pub use machine::{Machine, NodeSession};
 pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerToken, DeadLetterRange, GatheredBlock,
-    GatheredPart, KeptRun, Match, NodeRecord, Op, ProducerInstance, Publish, PublishRun, SeekTo, Start,
+    GatheredPart, KeptRun, Match, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RunPlace, RunRef,
+    SeekTo, Start,
 };
 pub use options::{KeyHash, MessageOptions};
 pub use producers::ProducerView;
@@ -68,10 +70,11 @@ pub use provenance::{Death, DeathReason, Provenance};
 pub use publishes::{Malformed, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 pub use quota::{Quota, QuotaOf};
 pub use rows::{LoadError, entry_of_block};
+pub use settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
 pub use settlement::{Settlement, Verdict};
 pub use shard::{
     BindingView, BlockSlice, CatchUpView, ConsumerView, DeadLettersView, LooseBlock, MarkView, Peek,
-    PeekStates, Peeked, PeekedState, Scan, ScatteredBlocks, Shard, ShardFigures, SubscriptionFigures,
-    SubscriptionView, TopicBindingView, TopicFigures, TopicView, TraceRoute, Violation,
+    PeekStates, Peeked, PeekedState, Scan, ScatteredBlocks, Shard, ShardFigures, SparseSearch,
+    SubscriptionFigures, SubscriptionView, TopicBindingView, TopicFigures, TopicView, TraceRoute, Violation,
 };
 pub use system::{Drain, Move, NamespaceView, NodePlace, Placement, System};

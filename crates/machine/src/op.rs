@@ -7,7 +7,7 @@ mod node_record;
 mod publish;
 mod start;
 
-pub use blocks::{CompactedBlock, GatheredBlock, GatheredPart, KeptRun, Match};
+pub use blocks::{CompactedBlock, GatheredBlock, GatheredPart, KeptRun, Match, RunPlace, RunRef};
 pub use dead_letters::DeadLetterRange;
 pub use identity::{ConsumerIdentity, ConsumerToken, ProducerInstance};
 pub use node_record::NodeRecord;
@@ -21,6 +21,7 @@ use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::options::KeyHash;
 use crate::publishes::{PublishView, Publishes};
 use crate::quota::{Quota, QuotaOf};
+use crate::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
 use crate::settlement::Settlement;
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, MarkName, NamespaceId, NamespaceName, NodeId, ProducerName,
@@ -89,12 +90,14 @@ pub enum Op {
         /// Its settings.
         config: TopicConfig,
     },
-    /// Replaces a topic's settings.
+    /// Changes some settings of a topic. Answer: [`crate::Answer::Configured`].
     ConfigureTopic {
         /// Which one.
         topic: TopicName,
-        /// The new settings.
-        config: TopicConfig,
+        /// The settings that change.
+        settings: Vec<TopicSetting>,
+        /// Whether retained messages may be deleted.
+        mode: ConfigureMode,
     },
     /// Deletes a topic with its bindings; what is unsettled of it is counted as purged. Refused (`TOPIC_IN_USE`) while it is
     /// the dead-letter topic of a subscription, or the alternate topic of another.
@@ -178,8 +181,8 @@ pub enum Op {
         /// What the selectors select of it, in order.
         matches: Vec<Match>,
     },
-    /// Writes what is needed of blocks of compacted topics anew, as the leader has read it ([`crate::LooseBlock`]): apply reads no
-    /// blocks. A block that is not what it was when it was read stays as it is.
+    /// Replaces blocks by copies of their needed messages, which the leader has read ([`crate::LooseBlock`]). A block stays as it
+    /// is if the copies lack a message that is needed now.
     Compact {
         /// Which blocks; the entry's block has the parts of each, as fragments, in order.
         blocks: Vec<CompactedBlock>,
@@ -276,7 +279,7 @@ pub enum Op {
     SetCredit {
         /// Which one.
         consumer: ConsumerId,
-        /// How many messages it may hold unsettled.
+        /// How many messages it may hold unsettled. 0 stops deliveries.
         credit: u32,
     },
     /// Ends leases. Answer: [`crate::Answer::Settled`].
@@ -432,6 +435,15 @@ pub enum Op {
         /// Which dead letters, in ascending order.
         letters: Vec<DeadLetterRange>,
     },
+    /// Changes some settings of a subscription. Its consumers stay attached. Answer: [`crate::Answer::Configured`].
+    ConfigureSubscription {
+        /// Which subscription.
+        subscription: SubscriptionName,
+        /// The settings that change.
+        settings: Vec<SubscriptionSetting>,
+        /// Whether messages and dead letters beyond the new limits may be deleted.
+        mode: ConfigureMode,
+    },
 }
 
 impl Op {
@@ -497,8 +509,11 @@ impl Op {
             Self::Restore(restore) => restore.heap_bytes(),
             Self::Route { matches, .. } => matches.len() * size_of::<Match>(),
             Self::Compact { blocks } => {
-                let block =
-                    |b: &CompactedBlock| size_of::<CompactedBlock>() + b.runs.len() * size_of::<KeptRun>();
+                let block = |b: &CompactedBlock| {
+                    size_of::<CompactedBlock>()
+                        + b.runs.len() * size_of::<KeptRun>()
+                        + b.unsettled.len() * size_of::<RunRef>()
+                };
                 blocks.iter().map(block).sum()
             }
             Self::Gather { blocks } => {

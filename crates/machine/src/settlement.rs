@@ -51,7 +51,7 @@ pub enum Verdict {
     Ack,
     /// Not processed: back to its old position, to be delivered again after the subscription's backoff.
     Nack,
-    /// Never to be delivered again: to the subscription's dead-letter topic. Without one it is counted as dropped.
+    /// Cannot be processed: the message becomes a dead letter.
     Reject,
     /// As a nack, but it waits as long as is said here, whatever the backoff.
     NackAfter {
@@ -60,4 +60,13 @@ pub enum Verdict {
     },
     /// Not processed yet: the lease goes on, for a whole lease timeout from now.
     Extend,
+    /// No application has seen the message. It is ready again at once, at its old position, and the attempt does not count.
+    Release,
+}
+
+impl Verdict {
+    /// Whether the consumer asks for the message to be delivered again.
+    pub(crate) fn returns_message(self) -> bool {
+        matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release)
+    }
 }

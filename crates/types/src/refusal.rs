@@ -99,6 +99,8 @@ reasons! {
     Unroutable = "UNROUTABLE", Refused;
     /// The topic knows a message by its id, and the commit asks that each of its messages is stored by it.
     AlreadyPublished = "ALREADY_PUBLISHED", Refused;
+    /// New settings would delete messages, and the request does not allow that.
+    WouldDeleteMessages = "WOULD_DELETE_MESSAGES", Refused;
     /// The subscription is bound to the topic already: only a first binding may start in the past.
     BindingExists = "BINDING_EXISTS", Refused;
     /// The topic, the message's key or the number does not belong on that shard of the namespace, or several shards could be

@@ -145,15 +145,16 @@ change_requests! {
         let spread = r.config.as_ref().is_some_and(|config| config.spread_by_key);
         Scope::CreateTopic { name: &r.topic, spread }
     };
-    ConfigureTopicRequest -> ConfigureTopicResponse, |r| Scope::Topic(&r.topic);
+    ConfigureTopicRequest -> ConfigureTopicResponse, |r| Scope::Topic(&r.topic), {
+        fn merge_responses(responses: Vec<Self::Response>) -> Self::Response {
+            v1::ConfigureTopicResponse { deleted: Some(total(responses.iter().filter_map(|r| r.deleted))) }
+        }
+    };
     DeleteTopicRequest -> DeleteTopicResponse, |r| Scope::DeleteTopic(&r.topic);
 
     CreateSubscriptionRequest -> CreateSubscriptionResponse, |r| match r.bindings.first() {
         Some(binding) => binding_scope(Some(binding), r.start),
-        None => {
-            let dead_letter_topic = r.config.as_ref().map(|config| config.dead_letter_topic.as_str());
-            Scope::Subscription(dead_letter_topic.filter(|name| !name.is_empty()))
-        }
+        None => subscription_scope(r.config.as_ref()),
     }, {
         fn sequence_numbers(&self) -> u64 {
             1 + self.bindings.len() as u64
@@ -171,6 +172,11 @@ change_requests! {
                 }
             }
             steps
+        }
+    };
+    ConfigureSubscriptionRequest -> ConfigureSubscriptionResponse, |r| subscription_scope(r.config.as_ref()), {
+        fn merge_responses(responses: Vec<Self::Response>) -> Self::Response {
+            v1::ConfigureSubscriptionResponse { deleted: Some(total(responses.iter().filter_map(|r| r.deleted))) }
         }
     };
     DeleteSubscriptionRequest -> DeleteSubscriptionResponse, |_r| Scope::DeleteSubscription;
@@ -204,6 +210,18 @@ change_requests! {
     UnbindTopicRequest -> UnbindTopicResponse, |r| {
         Scope::DeleteBinding(r.binding.as_ref().map_or("", |binding| &binding.from))
     };
+}
+
+fn total(deletions: impl Iterator<Item = v1::Deletion>) -> v1::Deletion {
+    deletions.fold(v1::Deletion::default(), |sum, shard| v1::Deletion {
+        messages: sum.messages + shard.messages,
+        bytes: sum.bytes + shard.bytes,
+    })
+}
+
+fn subscription_scope(config: Option<&v1::SubscriptionConfig>) -> Scope<'_> {
+    let dead_letter_topic = config.map(|config| config.dead_letter_topic.as_str());
+    Scope::Subscription(dead_letter_topic.filter(|name| !name.is_empty()))
 }
 
 /// A new binding is made on every shard that has its topic, unless it starts at an offset. Offset 0 is the beginning on all shards.

@@ -44,6 +44,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::UserExists
         | Reason::Duplicate => Code::AlreadyExists,
         Reason::NamespaceNotEmpty
+        | Reason::WouldDeleteMessages
         | Reason::TopicInUse
         | Reason::RoleInUse
         | Reason::BindingLoop

@@ -4,6 +4,7 @@
 #![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all, reason = "generated")]
 
 pub use crate::carried::{PublishRequest, Run, TopicMessages};
+pub use prost_types::FieldMask;
 
 tonic::include_proto!("quorate.v1");
 

@@ -47,9 +47,10 @@ pub(super) fn arrival(history: &mut History, arrival: &Arrival) -> Result<(), Vi
         );
         return Err(Violation::new(NAME, what));
     }
-    let grants = history.grants.get(consumer);
-    let grant = grants.and_then(|grants| grants.iter().find(|(_, granted)| **granted == lease));
-    let Some((number, _)) = grant else {
+    // A released message can be granted to the same consumer again, in the same attempt.
+    let grants = history.grants.get(consumer).into_iter().flatten().filter(|(_, granted)| **granted == lease);
+    let previous = history.arrived.get(consumer).copied().flatten();
+    let Some((number, _)) = grants.min_by_key(|(number, _)| Some(**number) <= previous) else {
         let what = format!(
             "{lease:?} of subscription {} came to consumer {consumer}, to which it is not leased",
             arrival.subscription

@@ -175,7 +175,7 @@ fn backlog(shared: &Shared, name: &str, buries: bool) -> Option<v1::BacklogLimit
 /// How a subscription treats what is not acked. Delays are short: the end of a run waits for them.
 fn settings(dead_letters: bool, lease_timeout_ms: u64, own: &mut Rng) -> v1::SubscriptionConfig {
     let kinds = [
-        None,
+        Some(Kind::FixedMs(0)),
         Some(Kind::FixedMs(200)),
         Some(Kind::Linear(v1::LinearBackoff { step_ms: 100, max_ms: 500 })),
         Some(Kind::Exponential(v1::ExponentialBackoff { first_ms: 50, max_ms: 2_000 })),

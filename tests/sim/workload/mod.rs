@@ -6,6 +6,7 @@ mod consumer;
 mod producer;
 mod publisher;
 mod reader;
+mod redriver;
 mod registry;
 mod repeater;
 mod requester;
@@ -185,6 +186,8 @@ async fn live(shared: Rc<Shared>, at: u64) -> turmoil::Result {
     tokio::task::spawn_local(requester::live(Rc::clone(&shared), at));
     if at == 1 {
         tokio::task::spawn_local(seeker::live(Rc::clone(&shared)));
+    } else {
+        tokio::task::spawn_local(redriver::live(Rc::clone(&shared)));
     }
     for number in (0..shared.load.producers).filter(mine) {
         tokio::task::spawn_local(producer::live(Rc::clone(&shared), number));

@@ -56,6 +56,7 @@ async fn seek(client: &Client, name: &str, rng: &mut Rng) -> Option<Result<(), V
     while (held.len() as u64) < count.min(8) {
         held.push(timeout(PATIENCE, consumer.next()).await.ok()??.ok()?);
     }
+    let first = held.first().map(|delivery| delivery.position - delivery.offset)?;
     let acked = rng.index(4);
     for delivery in held.drain(..acked) {
         delivery.ack().await.ok()?;
@@ -80,21 +81,22 @@ async fn seek(client: &Client, name: &str, rng: &mut Rng) -> Option<Result<(), V
             return Some(Err(Violation::new(NAME, what)));
         }
     }
-    let came = again(&mut consumer, (count, begin), name).await;
+    let came = again(&mut consumer, first, (count, begin), name).await;
     consumer.close().await;
     came
 }
 
-/// What comes of `begin .. count` after the move: positions before `count` are those of before it.
+/// Expects offsets `begin .. count` again. The first `count` positions from `first` on were delivered before the seek.
 async fn again(
     consumer: &mut Consumer,
+    first: u64,
     (count, begin): (u64, u64),
     name: &str,
 ) -> Option<Result<(), Violation>> {
     let mut came = BTreeSet::new();
     while (came.len() as u64) < count - begin {
         let delivery = timeout(PATIENCE, consumer.next()).await.ok()??.ok()?;
-        let (position, offset) = (delivery.position, delivery.offset);
+        let (position, offset) = (delivery.position - first, delivery.offset);
         if position >= count {
             if offset < begin || position != count + (offset - begin) {
                 let what =

@@ -13,12 +13,13 @@ pub(super) fn parse(text: &str) -> Result<Backoff, String> {
         u64::try_from(duration.as_millis()).map_err(|_| format!("{text:?} is too long"))
     };
     let kind = match text.split(':').collect::<Vec<_>>()[..] {
+        ["none"] => Kind::FixedMs(0),
         ["fixed", delay] => Kind::FixedMs(ms(delay)?),
         ["linear", step, max] => Kind::Linear(LinearBackoff { step_ms: ms(step)?, max_ms: ms(max)? }),
         ["exponential", first, max] => {
             Kind::Exponential(ExponentialBackoff { first_ms: ms(first)?, max_ms: ms(max)? })
         }
-        _ => return Err("say fixed:DELAY, linear:STEP:MAX or exponential:FIRST:MAX".to_owned()),
+        _ => return Err("say none, fixed:DELAY, linear:STEP:MAX or exponential:FIRST:MAX".to_owned()),
     };
     Ok(Backoff { kind: Some(kind) })
 }
@@ -28,7 +29,7 @@ pub(super) fn show(backoff: Option<&Backoff>) -> String {
     let duration =
         |ms: u64| humantime::format_duration(Duration::from_millis(ms)).to_string().replace(' ', "");
     match backoff.and_then(|backoff| backoff.kind.as_ref()) {
-        None => "none".to_owned(),
+        None | Some(Kind::FixedMs(0)) => "none".to_owned(),
         Some(Kind::FixedMs(delay)) => format!("fixed:{}", duration(*delay)),
         Some(Kind::Linear(b)) => format!("linear:{}:{}", duration(b.step_ms), duration(b.max_ms)),
         Some(Kind::Exponential(b)) => format!("exponential:{}:{}", duration(b.first_ms), duration(b.max_ms)),
@@ -41,7 +42,7 @@ mod tests {
 
     #[test]
     fn what_is_shown_can_be_typed() {
-        for text in ["fixed:5s", "linear:1s500ms:1m", "exponential:1s:1day"] {
+        for text in ["none", "fixed:5s", "linear:1s500ms:1m", "exponential:1s:1day"] {
             assert_eq!(show(Some(&parse(text).unwrap())), text);
         }
         assert_eq!(show(None), "none");

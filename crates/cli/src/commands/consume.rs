@@ -27,7 +27,7 @@ Examples:
   quorate consume packing --count 1 --raw            only the payload
   quorate consume packing --idle 2s --output json    everything that is there, one JSON object a line
   quorate consume packing --no-ack --count 10        look, and leave everything in the queue
-  quorate consume packing --reject --count 1         give a message up: to the dead-letter topic, if there is one
+  quorate consume packing --reject --count 1         make a message a dead letter
   quorate consume questions --reply-with 42          answer what `quorate request` asks";
 
 #[derive(Args, Debug)]
@@ -48,7 +48,7 @@ pub(crate) struct ConsumeArgs {
     /// Nack instead: each is delivered again, after the subscription's backoff.
     #[arg(long, conflicts_with_all = ["no_ack", "reject"])]
     nack: bool,
-    /// Reject instead: each goes to the subscription's dead-letter topic, or is dropped.
+    /// Reject instead: each message becomes a dead letter.
     #[arg(long, conflicts_with = "no_ack")]
     reject: bool,
     /// Reply with this content to each message that asks for a reply, then settle it.
@@ -169,7 +169,8 @@ async fn take(
         };
         let Some(delivery) = next else { return Ok(()) };
         let delivery = delivery?;
-        print(args, &Shown::delivered(&delivery), output)?;
+        // If the output is closed, as by `head`, the reader has not seen this message.
+        print(args, &Shown::delivered(&delivery), output).inspect_err(|_| drop(delivery.release()))?;
         *printed += 1;
         if let Some(content) = &args.reply_with {
             reply(&delivery, content, output).await?;

@@ -4,6 +4,7 @@ mod backoff;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
+mod configure;
 pub(crate) mod consume;
 pub(crate) mod dead_letters;
 pub(crate) mod dev;

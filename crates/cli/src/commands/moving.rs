@@ -93,6 +93,8 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     signals.exit_on_next();
     // What is on its way is committed; the rest returns to the queue.
     publisher.flush().await;
+    // The target refused these messages. That is no failed attempt to process them.
+    moved.held.iter().for_each(|delivery| drop(delivery.release()));
     consumer.close().await;
     ended?;
     let Moved { moved: count, stale, unknown, refused, refusal, .. } = &moved;

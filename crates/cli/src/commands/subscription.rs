@@ -1,23 +1,22 @@
 //! `quorate subscription …`
 
-mod backlog;
+pub(super) mod backlog;
 pub(super) mod binding;
 mod place;
+mod settings;
 mod show;
 
-use super::backoff;
 use super::look::{self, PeekArgs};
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::output::Output;
-use backlog::WhenFull;
 use binding::{Binding, EVERYTHING};
 use clap::{Args, Subcommand, ValueEnum};
 use place::{seek_to, start};
-use quorate_client::{Client, SeekTo, Start, v1};
+use quorate_client::{Client, SeekTo, Start, SubscriptionSettings, v1};
 use serde_json::json;
-use std::time::Duration;
+use settings::{ConfigureArgs, Settings};
 
 const EXAMPLES: &str = "\
 A subscription gets each message once that matches one of its bindings. A binding is a topic and a filter over
@@ -33,6 +32,8 @@ Examples:
   quorate subscription create audit orders --start earliest     also everything that orders keeps
   quorate subscription bind archive returns '#'
   quorate subscription bind vip orders --header tier=gold --header tier=platinum --match any
+  quorate subscription configure packing --max-attempts 5 --lease-timeout 2m
+  quorate subscription configure packing --topic orders --filter '*.paid' --filter '*.free'
   quorate subscription describe packing
   quorate subscription purge packing
   quorate subscription mark packing before-release
@@ -60,7 +61,7 @@ enum SubscriptionCommand {
         #[arg(default_value = EVERYTHING)]
         filter: String,
         #[command(flatten)]
-        settings: Settings,
+        settings: InitialSettings,
         /// Where to begin: latest, earliest (what the topic keeps), offset:N, or time:T (RFC 3339, or milliseconds since 1970).
         #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = start)]
         start: Start,
@@ -79,6 +80,8 @@ enum SubscriptionCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Change the given settings of a subscription, and keep all others.
+    Configure(ConfigureArgs),
     /// Delete a subscription; its consumers are closed.
     Delete {
         /// Its name.
@@ -148,43 +151,11 @@ enum SubscriptionCommand {
     Peek(PeekArgs),
 }
 
-/// What a subscription is created with.
+/// The settings of a new subscription, including those that cannot be changed later.
 #[derive(Args, Debug)]
-struct Settings {
-    /// A message that is not settled for so long is delivered again.
-    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = humantime::parse_duration)]
-    lease_timeout: Duration,
-    /// Give a message up after so many attempts [default: never].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    max_attempts: Option<u32>,
-    /// What a message waits that was nacked or not settled in time: fixed:DELAY, linear:STEP:MAX (a step more after each
-    /// attempt) or exponential:FIRST:MAX (twice as long after each) [default: nothing].
-    #[arg(long, value_name = "BACKOFF", value_parser = backoff::parse)]
-    backoff: Option<v1::Backoff>,
-    /// Where rejected messages go, and those that are given up. It must exist [default: they stay in the subscription].
-    #[arg(long, value_name = "TOPIC")]
-    dead_letter_topic: Option<String>,
-    /// Treat messages that expire as dead letters, too [default: they are counted and dropped].
-    #[arg(long)]
-    dead_letter_expired: bool,
-    /// Drop a dead letter after this time [default: 7d].
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    dead_letter_age: Option<Duration>,
-    /// Keep at most N dead letters; 0 drops messages that fail [default: 100000].
-    #[arg(long, value_name = "N")]
-    dead_letter_messages_max: Option<u64>,
-    /// Keep at most so many bytes of dead letters [default: 1GiB].
-    #[arg(long, value_name = "SIZE", value_parser = backlog::size)]
-    dead_letter_bytes_max: Option<u64>,
-    /// At most so many messages are unsettled in it: ready, leased or delayed [default: no limit].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    backlog_messages_max: Option<u64>,
-    /// At most so many bytes, as 500MB or 1GiB [default: no limit].
-    #[arg(long, value_name = "SIZE", value_parser = backlog::size)]
-    backlog_bytes_max: Option<u64>,
-    /// What gives way when it is full: what is published, which is refused, or its oldest messages, whoever has them.
-    #[arg(long, value_enum, default_value_t = WhenFull::RejectPublish)]
-    when_full: WhenFull,
+struct InitialSettings {
+    #[command(flatten)]
+    changeable: Settings,
     /// Messages of a higher priority come first.
     #[arg(long)]
     priorities: bool,
@@ -193,23 +164,12 @@ struct Settings {
     kind: Kind,
 }
 
-impl Settings {
+impl InitialSettings {
     fn config(self) -> v1::SubscriptionConfig {
-        let limits = (self.backlog_messages_max, self.backlog_bytes_max);
         v1::SubscriptionConfig {
-            lease_timeout_ms: u64::try_from(self.lease_timeout.as_millis()).unwrap_or(u64::MAX),
-            max_attempts: self.max_attempts,
-            backoff: self.backoff,
-            dead_letter_topic: self.dead_letter_topic.unwrap_or_default(),
-            dead_letter_expired: self.dead_letter_expired,
-            dead_letters: Some(v1::DeadLetterLimits {
-                age_ms: self.dead_letter_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-                messages_max: self.dead_letter_messages_max,
-                bytes_max: self.dead_letter_bytes_max,
-            }),
-            backlog: backlog::limit(limits, self.when_full),
             priorities: self.priorities,
             kind: self.kind.message().into(),
+            ..SubscriptionSettings::from(self.changeable).into()
         }
     }
 }
@@ -294,6 +254,7 @@ pub(crate) async fn run(args: SubscriptionArgs, output: Output) -> Result<(), Fa
             let text = format!("{name} has no mark {mark} any more");
             output.result(text, &json!({ "subscription": name, "mark": mark }))
         }
+        SubscriptionCommand::Configure(args) => settings::configure(args, output).await,
         SubscriptionCommand::Peek(args) => look::peek(args, output).await,
     }
 }

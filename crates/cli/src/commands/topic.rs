@@ -1,24 +1,26 @@
 //! `quorate topic …`
 
+use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, suggest_yes};
 use super::look::{self, TraceArgs};
+use super::subscription::backlog;
 use super::subscription::binding::{EVERYTHING, binding_text, bindings_document};
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::{Args, Subcommand};
-use quorate_client::{Client, v1};
+use quorate_client::{Client, TopicSettings, v1};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
   quorate topic create orders
-  quorate topic create audit --retention-age 7d --retention-bytes 10000000000
+  quorate topic create audit --retention-age 7d --retention-bytes 10GB
   quorate topic create prices --compact                       the newest price of each key is kept for ever
   quorate topic create payments --message-id-window 2m        what is published again under its id is not stored again
   quorate topic list --output json
-  quorate topic configure audit --retention-age 30d
+  quorate topic configure audit --retention-age 30d --retention-bytes none
   quorate topic trace orders 1000
   quorate topic create clicks --namespace shop --spread       on all shards of the namespace, by key
   quorate topic create incoming --alternate-topic audit       what nothing is bound for goes to audit
@@ -40,6 +42,9 @@ enum TopicCommand {
         topic: String,
         #[command(flatten)]
         settings: Settings,
+        /// Spread the topic over all shards of its namespace, by key.
+        #[arg(long)]
+        spread: bool,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -55,12 +60,14 @@ enum TopicCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Replace all settings of a topic; what is not given goes back to its default.
+    /// Change the given settings of a topic, and keep all others.
     Configure {
         /// Its name.
         topic: String,
         #[command(flatten)]
         settings: Settings,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -101,30 +108,56 @@ enum TopicCommand {
     },
 }
 
-#[derive(Args, Clone, Debug)]
+/// The settings that can be changed after creation.
+#[derive(Args, Debug)]
 struct Settings {
-    /// Keep messages for readers for so long, also when all subscriptions have settled them.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    retention_age: Option<Duration>,
-    /// Keep the newest so many bytes of messages for readers.
-    #[arg(long, value_name = "BYTES")]
-    retention_bytes: Option<u64>,
-    /// What waits for longer to be processed expires.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    ttl: Option<Duration>,
-    /// Pass messages on to this topic that no binding selects. It must be there [default: nobody gets them].
-    #[arg(long, value_name = "TOPIC")]
-    alternate_topic: Option<String>,
-    /// Keep the newest message of each key, however old, beside what retention keeps. An empty message with a key deletes it.
-    #[arg(long)]
-    compact: bool,
-    /// Know a message again by its id for so long: one that comes again is not stored again.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    message_id_window: Option<Duration>,
-    /// In a namespace with several shards: lies on all of them, each message where its key belongs [default: all of it lies on one].
-    /// Fixed when the topic is created.
-    #[arg(long)]
-    spread: bool,
+    /// Retain settled messages up to this age, or `none`.
+    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
+    retention_age: Option<OrNone<Duration>>,
+    /// Retain settled messages up to this size, such as 10GB, or `none`.
+    ///
+    /// A message is deleted when it exceeds either retention limit. Without any limit, settled messages are not retained.
+    #[arg(long, value_name = "SIZE", value_parser = or_none(backlog::size))]
+    retention_bytes: Option<OrNone<u64>>,
+    /// Expire messages that wait longer than this, or `none`.
+    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
+    ttl: Option<OrNone<Duration>>,
+    /// Existing topic for messages that match no binding, or `none`.
+    #[arg(long, value_name = "TOPIC", value_parser = or_none(str::parse::<String>))]
+    alternate_topic: Option<OrNone<String>>,
+    /// Keep the newest message of each key, however old.
+    ///
+    /// An empty message deletes its key. --compact=false switches compaction off.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    compact: Option<bool>,
+    /// Detect duplicates by message id for this long, or `none`.
+    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
+    message_id_window: Option<OrNone<Duration>>,
+}
+
+impl From<Settings> for TopicSettings {
+    fn from(given: Settings) -> Self {
+        let mut settings = Self::default();
+        if let Some(OrNone(value)) = given.retention_age {
+            settings.retention_age(value);
+        }
+        if let Some(OrNone(value)) = given.retention_bytes {
+            settings.retention_bytes(value);
+        }
+        if let Some(OrNone(value)) = given.ttl {
+            settings.ttl(value);
+        }
+        if let Some(OrNone(value)) = given.alternate_topic {
+            settings.alternate_topic(value.as_deref());
+        }
+        if let Some(value) = given.compact {
+            settings.compacted(value);
+        }
+        if let Some(OrNone(value)) = given.message_id_window {
+            settings.message_id_window(value);
+        }
+        settings
+    }
 }
 
 #[derive(Args, Debug)]
@@ -148,32 +181,23 @@ fn onward_document(from: &str, to: &str, filter: &str) -> Value {
     json!({ "from": from, "to": to, "filter": filter })
 }
 
-impl From<Settings> for v1::TopicConfig {
-    fn from(settings: Settings) -> Self {
-        let ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        Self {
-            retention_ms: settings.retention_age.map(ms),
-            retention_bytes: settings.retention_bytes,
-            ttl_ms: settings.ttl.map(ms),
-            alternate_topic: settings.alternate_topic.unwrap_or_default(),
-            message_id_window_ms: settings.message_id_window.map(ms),
-            compacted: settings.compact,
-            spread_by_key: settings.spread,
-        }
-    }
-}
-
 pub(crate) async fn run(args: TopicArgs, output: Output) -> Result<(), Failure> {
     match args.command {
-        TopicCommand::Create { topic, settings, client } => {
-            connect(&client).await?.create_topic(&topic, settings.into()).await?;
+        TopicCommand::Create { topic, settings, spread, client } => {
+            let config = v1::TopicConfig { spread_by_key: spread, ..TopicSettings::from(settings).into() };
+            connect(&client).await?.create_topic(&topic, config).await?;
             output.result(format!("topic {topic} is there"), &json!({ "topic": topic }))
         }
         TopicCommand::List { client } => list(&connect(&client).await?, output).await,
         TopicCommand::Describe { topic, client } => describe(&connect(&client).await?, &topic, output).await,
-        TopicCommand::Configure { topic, settings, client } => {
-            connect(&client).await?.configure_topic(&topic, settings.into()).await?;
-            output.result(format!("topic {topic} is configured"), &json!({ "topic": topic }))
+        TopicCommand::Configure { topic, settings, confirmation, client } => {
+            let settings = TopicSettings::from(settings);
+            if settings == TopicSettings::default() {
+                return Err(nothing_to_change("topic"));
+            }
+            let deleted =
+                connect(&client).await?.configure_topic(&topic, &settings, confirmation.mode()).await;
+            confirmation.report(("topic", &topic), deleted.map_err(suggest_yes)?, output)
         }
         TopicCommand::Trace(args) => look::trace(args, output).await,
         TopicCommand::Bind { binding, client } => {

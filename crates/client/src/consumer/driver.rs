@@ -1,7 +1,7 @@
 //! The task behind a consumer: keeps it attached, passes deliveries on, sends settles.
 
-use super::outgoing::Outgoing;
-use super::{Attachment, Chunk, Delivery, Lease, Shared};
+use super::prefetched::Prefetched;
+use super::{Attachment, Delivery, Lease, Shared};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::ConsumeError;
@@ -36,8 +36,7 @@ pub(super) struct Parts {
     pub(super) client: Client,
     pub(super) options: ConsumerOptions,
     pub(super) shared: Arc<Shared>,
-    /// Of the source.
-    pub(super) index: usize,
+    pub(super) prefetched: Prefetched,
 }
 
 /// One attached stream.
@@ -45,6 +44,14 @@ struct Stream {
     requests: mpsc::Sender<v1::ConsumeRequest>,
     responses: Streaming<v1::ConsumeResponse>,
     pulse: Pulse,
+}
+
+/// Progress of an orderly detach. Deliveries are stopped first, because released messages would otherwise be sent back at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flow {
+    Delivering,
+    Stopping,
+    Stopped,
 }
 
 /// Why attaching failed, or a stream ended.
@@ -71,13 +78,11 @@ impl Failure {
 /// Attaches for the first time, then leaves a task behind.
 pub(super) async fn attach_first(
     parts: Parts,
-    chunks: mpsc::Sender<Chunk>,
     closing: oneshot::Sender<()>,
 ) -> Result<watch::Receiver<Attachment>, ConsumeError> {
     let (attachment, attached) = watch::channel(Attachment::default());
     let (route, backoff) = (parts.client.nodes.route(), parts.client.backoff());
-    let (topic, outgoing) = (Arc::from(""), Outgoing::default());
-    let mut driver = Driver { parts, chunks, attachment, epoch: 0, route, backoff, topic, outgoing };
+    let mut driver = Driver { parts, attachment, epoch: 0, route, backoff, topic: Arc::from("") };
     let (started, after) = (Instant::now(), driver.parts.client.options.call_timeout);
     let stream = loop {
         let failure = match driver.attach().await {
@@ -105,7 +110,6 @@ pub(super) async fn attach_first(
 
 struct Driver {
     parts: Parts,
-    chunks: mpsc::Sender<Chunk>,
     attachment: watch::Sender<Attachment>,
     /// Of the newest attach. Each has its own, so that one that was given up and comes late is known as such.
     epoch: u64,
@@ -113,8 +117,6 @@ struct Driver {
     backoff: Backoff,
     /// The topic of the newest delivery: most have the same one, and share its text.
     topic: Arc<str>,
-    /// While it has no room nothing more is read, so that the node notices.
-    outgoing: Outgoing,
 }
 
 impl Driver {
@@ -145,20 +147,13 @@ impl Driver {
             let may_return = failure.refusal.reason == Reason::Unauthenticated
                 && attached_until.elapsed() < self.parts.client.options.attempt_timeout;
             if failure.is_final() && !may_return {
-                self.fail(ConsumeError::Refused(failure.refusal)).await;
+                self.parts.prefetched.push(vec![Err(ConsumeError::Refused(failure.refusal))], Duration::ZERO);
                 return;
             }
             tracing::debug!(refusal = %failure.refusal, "consumer lost its stream");
             self.route.move_on(failure.leader.as_deref());
             sleep(self.backoff.pause()).await;
         }
-    }
-
-    async fn fail(&mut self, error: ConsumeError) {
-        let generation = self.attachment.borrow().generation;
-        // An error means that the consumer was dropped.
-        let source = self.parts.index;
-        let _ = self.chunks.send(Chunk { source, generation, deliveries: vec![Err(error)] }).await;
     }
 
     /// How many messages the caller is to have yet; `None`: there is no limit.
@@ -208,7 +203,7 @@ impl Driver {
         let generation = self.attachment.borrow().generation + 1;
         self.parts.shared.settles().attach(generation);
         let v1::Attached { consumer, node, credit } = attached;
-        self.outgoing = Outgoing::new(credit, self.parts.options.messages_max > 0);
+        self.parts.prefetched.attach(credit, self.parts.options.messages_max > 0);
         tracing::debug!(consumer, node, "consumer attached");
         let shard = self.parts.client.shard().unwrap_or_default();
         self.attachment.send_replace(Attachment {
@@ -224,6 +219,7 @@ impl Driver {
     /// What was held is lost: it comes again under the next attachment.
     fn detached(&self) {
         self.parts.shared.settles().detach();
+        self.parts.prefetched.release_all();
         self.attachment.send_if_modified(|attachment| std::mem::take(&mut attachment.attached));
     }
 
@@ -231,16 +227,18 @@ impl Driver {
     /// dropped then, before the next attach: what a node that is cut off still writes to it is leased to nobody.
     async fn pump(&mut self, stream: Stream) -> Result<(), Failure> {
         let Stream { requests, mut responses, mut pulse } = stream;
-        let (chunks, shared) = (self.chunks.clone(), Arc::clone(&self.parts.shared));
+        let shared = Arc::clone(&self.parts.shared);
+        let mut flow = Flow::Delivering;
         let mut requests = Some(requests);
         let mut close_by: Option<Instant> = None;
         let mut retry_at: Option<Instant> = None;
         loop {
             let (closed, waiting, in_flight) = self.parts.shared.look();
-            let sendable = waiting && in_flight < SETTLES_IN_FLIGHT && retry_at.is_none();
-            let done = closed && !waiting && in_flight == 0;
+            let must_stop = closed && flow == Flow::Delivering;
+            let sendable = must_stop || (waiting && in_flight < SETTLES_IN_FLIGHT && retry_at.is_none());
+            let done = flow == Flow::Stopped && !waiting && in_flight == 0;
             // Answers come behind deliveries, which a caller who waits for an answer does not take.
-            let may_read = self.outgoing.has_room() || in_flight > 0 || closed;
+            let may_read = in_flight > 0 || closed || self.parts.prefetched.has_room();
             if closed && close_by.is_none() {
                 close_by = Some(Instant::now() + CLOSE_TIMEOUT);
             }
@@ -258,19 +256,17 @@ impl Driver {
                     if in_flight == 0 {
                         pulse.heard(Instant::now());
                     }
-                    if let Some(settle) = self.parts.shared.settles().next() {
+                    if must_stop {
+                        flow = Flow::Stopping;
+                        permit.send(v1::ConsumeRequest { request: Some(Request::Stop(v1::Stop {})) });
+                    } else if let Some(settle) = self.parts.shared.settles().next() {
                         permit.send(v1::ConsumeRequest { request: Some(Request::Settle(settle)) });
-                    }
-                }
-                room = chunks.reserve(), if !self.outgoing.is_empty() && close_by.is_none() => {
-                    if let (Ok(room), Some(chunk)) = (room, self.outgoing.pop()) {
-                        room.send(chunk);
                     }
                 }
                 response = responses.message(), if may_read => match response {
                     Ok(Some(response)) => {
                         pulse.heard(Instant::now());
-                        if self.take(response, close_by.is_some()) {
+                        if self.take(response, &mut flow) {
                             retry_at = Some(Instant::now() + SETTLE_RETRY);
                         }
                     }
@@ -287,18 +283,19 @@ impl Driver {
     }
 
     /// True: a settle has to be sent again, a little later.
-    fn take(&mut self, response: v1::ConsumeResponse, closing: bool) -> bool {
+    fn take(&mut self, response: v1::ConsumeResponse, flow: &mut Flow) -> bool {
         self.backoff.reset();
         match response.response {
-            Some(Response::Deliveries(deliveries)) if !closing => {
-                let chunk = self.chunk_of(deliveries);
-                self.outgoing.push(chunk);
-                false
+            Some(Response::Deliveries(deliveries)) => self.prefetch(deliveries),
+            Some(Response::Settled(settled)) => return self.settled(&settled),
+            Some(Response::Stopped(_)) => {
+                *flow = Flow::Stopped;
+                self.parts.prefetched.release_all();
             }
-            Some(Response::Settled(settled)) => self.settled(&settled),
-            // What comes while closing goes back to the queue. Attached comes once. Nothing: newer than this client.
-            Some(Response::Deliveries(_) | Response::Attached(_)) | None => false,
+            // `Attached` is only the first response. `None` is a response that this client does not know.
+            Some(Response::Attached(_)) | None => {}
         }
+        false
     }
 
     fn settled(&self, settled: &v1::Settled) -> bool {
@@ -317,7 +314,7 @@ impl Driver {
         refusal.reason.kind() != Kind::Refused
     }
 
-    fn chunk_of(&mut self, deliveries: v1::Deliveries) -> Chunk {
+    fn prefetch(&mut self, deliveries: v1::Deliveries) {
         let generation = self.attachment.borrow().generation;
         let mut items = Vec::new();
         for delivery in deliveries.deliveries {
@@ -339,13 +336,14 @@ impl Driver {
                 }));
             }
         }
-        Chunk { source: self.parts.index, generation, deliveries: items }
+        self.parts.prefetched.push(items, Duration::from_millis(deliveries.lease_timeout_ms));
     }
 }
 
 impl Drop for Driver {
     fn drop(&mut self) {
         self.parts.shared.settles().finish();
+        self.parts.prefetched.end();
     }
 }
 

@@ -1,7 +1,7 @@
 //! Consuming: a handle that hands out deliveries, and a task that keeps attached and settles.
 
 mod driver;
-mod outgoing;
+mod prefetched;
 mod settles;
 mod sources;
 
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 /// Deliveries of a subscription, as a stream.
 ///
@@ -32,13 +32,14 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 /// In a namespace with several shards it is attached to each of them, through whatever node, and merges what they deliver: in order
 /// on each shard, and so of each key and of each topic that is not spread. Its credit is shared out among them, at least 1 for each.
 ///
-/// Dropping it detaches; settles that were asked for before are still sent. [`Consumer::close`] waits for that.
+/// Messages are prefetched up to the credit. Their leases are extended for as long as the application keeps taking deliveries.
+///
+/// Dropping the consumer detaches it: pending settles are still sent, and prefetched messages are released without using up an
+/// attempt. [`Consumer::close`] waits for that.
 #[derive(Debug)]
 pub struct Consumer {
-    chunks: mpsc::Receiver<Chunk>,
-    buffered: std::vec::IntoIter<Result<Delivery, ConsumeError>>,
-    /// Where what is buffered came from: the index of the source, and its attachment.
-    buffered_from: (usize, u64),
+    /// Index of the source that is polled first, so that the shards take turns.
+    next_source: usize,
     /// In order of shards: one for each.
     sources: Vec<Source>,
     /// An error was handed out: nothing comes after it.
@@ -60,21 +61,6 @@ pub struct Attachment {
     pub credit: u32,
     /// The shard that it takes from.
     pub shard: u32,
-}
-
-impl Attachment {
-    fn is(&self, generation: u64) -> bool {
-        self.attached && self.generation == generation
-    }
-}
-
-/// Deliveries that came together, under one attachment.
-#[derive(Debug)]
-struct Chunk {
-    /// Index of its source.
-    source: usize,
-    generation: u64,
-    deliveries: Vec<Result<Delivery, ConsumeError>>,
 }
 
 /// What the handles and the task share.
@@ -126,8 +112,6 @@ impl Consumer {
     /// Detaches: what was asked to be settled is sent and answered first, what is held unsettled returns to the queue.
     pub async fn close(mut self) {
         self.shut();
-        // A task that has something to say waits for room no longer.
-        self.chunks.close();
         for source in &mut self.sources {
             source.closed().await;
         }
@@ -138,30 +122,28 @@ impl Consumer {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Delivery, ConsumeError>>> {
-        loop {
-            if self.failed {
-                return Poll::Ready(None);
-            }
-            // What came under a former attachment is leased to nobody any more and will come again. That it is over counts always.
-            let (source, generation) = self.buffered_from;
-            let current =
-                self.sources.get(source).is_some_and(|source| source.attachment.borrow().is(generation));
-            let over = |delivery: &Result<_, _>| matches!(delivery, Err(ConsumeError::Refused(_)));
-            if let Some(delivery) = self.buffered.find(|delivery| current || over(delivery)) {
-                if over(&delivery) {
-                    // It is over on one shard: a consumer of the others alone would leave messages out.
-                    self.failed = true;
-                    self.shut();
-                }
-                if let Ok(delivery) = &delivery {
-                    delivery.lease.shared.taken.fetch_add(1, Ordering::Relaxed);
-                }
-                return Poll::Ready(Some(delivery));
-            }
-            let Some(chunk) = ready!(self.chunks.poll_recv(cx)) else { return Poll::Ready(None) };
-            self.buffered = chunk.deliveries.into_iter();
-            self.buffered_from = (chunk.source, chunk.generation);
+        if self.failed {
+            return Poll::Ready(None);
         }
+        let mut without_item = Poll::Ready(None);
+        for index in (self.next_source..self.sources.len()).chain(0..self.next_source) {
+            let source = &self.sources[index];
+            match source.prefetched.poll_next(cx) {
+                Poll::Ready(Some(item)) => {
+                    source.shared.taken.fetch_add(item.is_ok().into(), Ordering::Relaxed);
+                    self.next_source = index + 1;
+                    if matches!(item, Err(ConsumeError::Refused(_))) {
+                        // Continuing with only the other shards would leave messages out.
+                        self.failed = true;
+                        self.shut();
+                    }
+                    return Poll::Ready(Some(item));
+                }
+                Poll::Ready(None) => {}
+                Poll::Pending => without_item = Poll::Pending,
+            }
+        }
+        without_item
     }
 }
 
@@ -170,12 +152,6 @@ impl Stream for Consumer {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.poll(cx)
-    }
-}
-
-impl Drop for Consumer {
-    fn drop(&mut self) {
-        self.shut();
     }
 }
 
@@ -237,9 +213,14 @@ impl Delivery {
         self.settle(v1::Verdict::Nack, Some(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)))
     }
 
-    /// Never to be delivered again: it goes to the subscription's dead-letter topic, if it has one.
+    /// The message cannot be processed and becomes a dead letter.
     pub fn reject(&self) -> Settling {
         self.settle(v1::Verdict::Reject, None)
+    }
+
+    /// Returns a message whose processing has not begun. It is ready again at once, and the attempt does not count.
+    pub fn release(&self) -> Settling {
+        self.settle(v1::Verdict::Release, None)
     }
 
     /// Not processed yet: its lease goes on, for a whole lease timeout from now. Settle it later.
@@ -261,6 +242,17 @@ impl Delivery {
 
     fn settle(&self, verdict: v1::Verdict, delay_ms: Option<u64>) -> Settling {
         let (told, settled) = oneshot::channel();
+        self.enqueue(verdict, delay_ms, Some(told));
+        Settling(settled)
+    }
+
+    /// Passes a settlement to the task. `told` receives the outcome.
+    fn enqueue(
+        &self,
+        verdict: v1::Verdict,
+        delay_ms: Option<u64>,
+        told: Option<oneshot::Sender<Result<(), SettleError>>>,
+    ) {
         let pending = Pending {
             generation: self.lease.generation,
             position: self.position,
@@ -268,13 +260,12 @@ impl Delivery {
             verdict,
             delay_ms,
             retried: false,
-            told: Some(told),
+            told,
         };
         let first = self.lease.shared.settles().ask(pending);
         if first {
             self.lease.shared.asked.notify_one();
         }
-        Settling(settled)
     }
 }
 

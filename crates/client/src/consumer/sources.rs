@@ -1,25 +1,24 @@
 //! The shards from which a consumer takes: one attached stream for each.
 
-use super::{Attachment, Chunk, Consumer, Settles, Shared, driver};
+use super::prefetched::Prefetched;
+use super::{Attachment, Consumer, Settles, Shared, driver};
 use crate::client::Client;
 use crate::error::{CallError, ConsumeError};
 use crate::options::ConsumerOptions;
 use quorate_types::Reason;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 /// What a consumer that does not say asks for, as the nodes have it.
 const CREDIT_DEFAULT: u32 = 1_000;
-/// Deliveries that came together and are on their way to the caller, up to 1 MiB each: so many that tasks seldom wait for each other.
-/// The others wait with the task of their source, which knows how many that can be.
-const CHUNKS_MAX: u32 = 64;
 
 /// What a consumer takes from one shard.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) attachment: watch::Receiver<Attachment>,
-    shared: Arc<Shared>,
+    pub(super) prefetched: Prefetched,
+    pub(super) shared: Arc<Shared>,
     closed: Option<oneshot::Receiver<()>>,
 }
 
@@ -36,6 +35,13 @@ impl Source {
             // An error means that the task is gone already.
             let _ = closed.await;
         }
+    }
+}
+
+/// Also detaches the first shards of a consumer whose start was cancelled before it had attached to all.
+impl Drop for Source {
+    fn drop(&mut self) {
+        self.shut();
     }
 }
 
@@ -68,17 +74,13 @@ async fn attach(
     options: &ConsumerOptions,
 ) -> Result<Consumer, ConsumeError> {
     let shares = shares(options.credit, clients.len());
-    // Not more than the credit: what waits here is handed out, though its lease may have ended meanwhile.
-    let room: u32 = shares.iter().map(|credit| (*credit).clamp(1, CHUNKS_MAX)).sum();
-    let (sender, chunks) = mpsc::channel(room.min(CHUNKS_MAX) as usize);
     let mut sources: Vec<Source> = Vec::with_capacity(clients.len());
-    for (index, (client, credit)) in clients.into_iter().zip(shares).enumerate() {
+    for (client, credit) in clients.into_iter().zip(shares) {
         let options = ConsumerOptions { credit, ..options.clone() };
-        match source(client, subscription, options, (index, sender.clone())).await {
+        match source(client, subscription, options).await {
             Ok(source) => sources.push(source),
             Err(error) => {
                 sources.iter().for_each(Source::shut);
-                drop(chunks);
                 for source in &mut sources {
                     source.closed().await;
                 }
@@ -86,15 +88,13 @@ async fn attach(
             }
         }
     }
-    let (buffered, buffered_from) = (Vec::new().into_iter(), (0, 0));
-    Ok(Consumer { chunks, buffered, buffered_from, sources, failed: false })
+    Ok(Consumer { next_source: 0, sources, failed: false })
 }
 
 async fn source(
     client: Client,
     subscription: &str,
     options: ConsumerOptions,
-    (index, chunks): (usize, mpsc::Sender<Chunk>),
 ) -> Result<Source, ConsumeError> {
     let shared = Arc::new(Shared {
         client: client.clone(),
@@ -105,9 +105,11 @@ async fn source(
         taken: AtomicU64::new(0),
     });
     let (closing, closed) = oneshot::channel();
-    let parts = driver::Parts { client, options, shared: Arc::clone(&shared), index };
-    let attachment = driver::attach_first(parts, chunks, closing).await?;
-    Ok(Source { attachment, shared, closed: Some(closed) })
+    let prefetched = Prefetched::default();
+    let parts =
+        driver::Parts { client, options, shared: Arc::clone(&shared), prefetched: prefetched.clone() };
+    let attachment = driver::attach_first(parts, closing).await?;
+    Ok(Source { attachment, prefetched, shared, closed: Some(closed) })
 }
 
 /// How a credit is shared out. Nothing is moved between shards: what one does not use another one does not get.

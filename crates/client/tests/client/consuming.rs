@@ -15,7 +15,10 @@ const SOON: Duration = Duration::from_secs(10);
 fn deliveries(first_position: u64, attempt: u32, count: usize) -> v1::Deliveries {
     let messages = vec![Bytes::from_static(b"\x22\x01x"); count];
     let run = v1::Run { topic: "t".into(), first_offset: 100, timestamp_ms: 7, messages };
-    v1::Deliveries { deliveries: vec![v1::Delivery { first_position, attempt, run: Some(run) }] }
+    v1::Deliveries {
+        deliveries: vec![v1::Delivery { first_position, attempt, run: Some(run) }],
+        lease_timeout_ms: 60_000,
+    }
 }
 
 async fn client_of(fake: &Fake) -> Client {
@@ -195,8 +198,8 @@ async fn a_consumer_whose_subscription_is_gone_is_closed_though_a_delivery_was_n
     let mut attachment = consumer.attachment();
     fake.state().refuse_attach = Some(Reason::SubscriptionNotFound);
     fake.cut.notify_one();
-    // It attaches no more, and its task waits for room to say why.
-    assert!(timeout(Duration::from_secs(1), attachment.wait_for(|a| a.generation == 2)).await.is_err());
+    // The task ends without attaching again.
+    assert!(timeout(SOON, attachment.wait_for(|a| a.generation == 2)).await.unwrap().is_err());
     timeout(SOON, consumer.close()).await.unwrap();
 }
 
@@ -212,4 +215,31 @@ async fn a_missing_subscription_is_said_at_once_and_a_deleted_one_ends_the_strea
     let ended = timeout(SOON, consumer.next()).await.unwrap();
     assert!(matches!(ended, Some(Err(ConsumeError::Refused(r))) if r.reason == Reason::SubscriptionNotFound));
     assert!(timeout(SOON, consumer.next()).await.unwrap().is_none());
+}
+
+fn sent_with(fake: &Fake, verdict: v1::Verdict) -> Vec<u64> {
+    let state = fake.state();
+    let settlements = state.settles.iter().flat_map(|settle| &settle.settlements);
+    settlements.filter(|s| s.verdict() == verdict).flat_map(|s| s.first..=s.last).collect()
+}
+
+#[tokio::test]
+async fn close_releases_prefetched_messages_and_those_still_in_flight() {
+    let fake = Fake::default();
+    fake.state().deliveries.push_back(deliveries(0, 1, 3));
+    fake.state().before_settled = vec![deliveries(3, 1, 2)];
+    let mut consumer = consumer_of(&fake).await;
+    next_of(&mut consumer).await;
+    timeout(SOON, consumer.close()).await.unwrap();
+    assert_eq!(sent_with(&fake, v1::Verdict::Release), [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn leases_of_prefetched_messages_are_extended_when_the_application_takes_the_next() {
+    let fake = Fake::default();
+    fake.state().deliveries.push_back(v1::Deliveries { lease_timeout_ms: 1, ..deliveries(0, 1, 1_000) });
+    let mut consumer = consumer_of(&fake).await;
+    while !sent_with(&fake, v1::Verdict::Extend).contains(&999) {
+        next_of(&mut consumer).await.ack().await.unwrap();
+    }
 }

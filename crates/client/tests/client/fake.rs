@@ -50,7 +50,7 @@ pub(crate) struct State {
     pub(crate) settles: Vec<v1::Settle>,
     /// What each next attachment is sent.
     pub(crate) deliveries: VecDeque<v1::Deliveries>,
-    /// What is sent before the next settle is answered.
+    /// What is sent before the next settle or stop is answered.
     pub(crate) before_settled: Vec<v1::Deliveries>,
     pub(crate) attaches: Vec<v1::Attach>,
     pub(crate) refuse_attach: Option<Reason>,
@@ -300,6 +300,13 @@ async fn consume(
                     send(Consumed::Deliveries(deliveries)).await;
                 }
                 send(Consumed::Settled(settled)).await;
+            }
+            Some(ConsumeKind::Stop(_)) => {
+                let in_flight = std::mem::take(&mut fake.state().before_settled);
+                for deliveries in in_flight {
+                    send(Consumed::Deliveries(deliveries)).await;
+                }
+                send(Consumed::Stopped(v1::Stopped {})).await;
             }
             _ => {}
         }

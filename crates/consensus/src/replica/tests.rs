@@ -422,7 +422,7 @@ async fn longest_stop(replica: &Arc<Replica>, work: impl Future) -> Duration {
     let looking = std::thread::spawn(move || {
         let mut longest = Duration::ZERO;
         while !stop.load(Ordering::Relaxed) {
-            let begun = std::time::Instant::now();
+            let begun = tokio::time::Instant::now();
             looked.read(|_| ());
             longest = longest.max(begun.elapsed());
             let _ = tell.send(());
@@ -449,7 +449,7 @@ async fn a_snapshot_stops_the_replica_for_a_time_that_does_not_grow_with_the_sta
         bench.replica.checkpoint().await.unwrap();
         let (mut encoding, mut stop) = (Duration::MAX, Duration::MAX);
         for _ in 0..3 {
-            let begun = std::time::Instant::now();
+            let begun = tokio::time::Instant::now();
             drop(bench.replica.read(Machine::image));
             encoding = encoding.min(begun.elapsed());
             let reading = async { drop(bench.replica.read_state().await.unwrap()) };

@@ -26,7 +26,7 @@ async fn check_whole(cluster: &Cluster, entries: &[u64]) {
     cluster.converge().await;
     for node in cluster.nodes.values() {
         for (number, index) in entries.iter().enumerate() {
-            assert_eq!(batch::body(&node.group(), *index).await.unwrap(), content(number), "{}", node.me);
+            assert_eq!(batch::body(&node.group(), *index).await, Some(content(number).into()), "{}", node.me);
         }
         until("everything is repaired", || async { node.storage().damaged().is_empty().then_some(()) }).await;
     }

@@ -10,7 +10,7 @@ use crate::config::TopicConfig;
 use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::options::KeyHash;
 use crate::publishes::{PublishView, Publishes};
-use crate::settlement::Settlement;
+use crate::settlement::{Settlement, Verdict};
 use crate::shard::{ClaimedKeys, Coming, Context, Routing, Shard};
 use quorate_types::probe;
 use quorate_types::{ConsumerId, Reason, Refusal, SubscriptionId, SubscriptionName, TopicId, TopicName};
@@ -124,7 +124,35 @@ impl Shard {
                 return Err(stale(next, next.settlement.first));
             }
         }
+        self.check_key_order(&endings)?;
         Ok(endings)
+    }
+
+    /// Refuses a commit that returns a message to the queue and then completes a later message with the same key.
+    fn check_key_order(&self, endings: &[Ending<'_>]) -> Result<(), Refusal> {
+        let mut first_returned: BTreeMap<(SubscriptionId, KeyHash), u64> = BTreeMap::new();
+        for ending in endings {
+            let subscription = self.subscriptions.get(&ending.subscription);
+            let Some(subscription) = subscription.filter(|s| s.config.kind.has_sticky_keys()) else {
+                continue;
+            };
+            let Settlement { first, last, attempt, verdict } = *ending.settlement;
+            for begin in self.leases_in(ending.consumer, first, last) {
+                let lease = subscription.leases.get(&begin).filter(|lease| begin + lease.count > first);
+                let Some(lease) = lease.filter(|lease| lease.label.key.is_some()) else { continue };
+                let (key, position) = ((subscription.id, lease.label.key), begin.max(first));
+                if first_returned.get(&key).is_some_and(|returned| *returned < position) {
+                    if !verdict.returns_message() {
+                        return Err(out_of_key_order(ending, position));
+                    }
+                } else if verdict == Verdict::Release
+                    || (verdict.returns_message() && !subscription.config.is_last(attempt))
+                {
+                    first_returned.insert(key, position);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// That no subscription would have more than it may: what is settled with the commit leaves first.
@@ -228,6 +256,14 @@ fn stale(ending: &Ending<'_>, position: u64) -> Refusal {
     let (name, attempt) = (ending.name, ending.settlement.attempt);
     let text = format!(
         "position {position} of subscription {name} is not leased to the consumer in attempt {attempt}, or named twice: nothing of the commit is done"
+    );
+    Refusal::new(Reason::StaleLease, text)
+}
+
+fn out_of_key_order(ending: &Ending<'_>, position: u64) -> Refusal {
+    let text = format!(
+        "the commit was not applied: it completes position {position} of subscription {}, but returns an earlier message with the same key; return both messages",
+        ending.name
     );
     Refusal::new(Reason::StaleLease, text)
 }

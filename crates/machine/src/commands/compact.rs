@@ -16,14 +16,17 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) -> Reply {
         let mut at = fragment.ok_or_else(misfit)?;
-        for CompactedBlock { topic, first, index, runs } in blocks {
+        for CompactedBlock { topic, first, index, runs, unsettled } in blocks {
             // The rest is found again by the leader.
             if ctx.budget() == 0 {
                 break;
             }
             ctx.spend();
-            if let Some(state) = self.topics.get_mut(topic) {
-                let placed = state.replace((*first, *index), runs, at, ctx);
+            ctx.count_steps(unsettled.len() as u64);
+            if let Some(unsettled) = self.unsettled_in((*topic, *first), unsettled)
+                && let Some(state) = self.topics.get_mut(topic)
+            {
+                let placed = state.replace((*first, *index), (runs, &unsettled), at, ctx);
                 if placed > 0 {
                     probe::sometimes("block compacted");
                     *self.entries.entry(ctx.id.index).or_default() += placed;

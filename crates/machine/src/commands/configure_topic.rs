@@ -1,35 +1,56 @@
-//! Replaces a topic's settings.
+//! Changes some settings of a topic.
 
-use super::{create_topic, invalid};
+use super::create_topic;
 use crate::applied::{Answer, Reply};
 use crate::config::TopicConfig;
-use crate::shard::{Context, Shard};
-use quorate_types::TopicName;
+use crate::settings::{ConfigureMode, Deletion, TopicSetting};
+use crate::shard::{Block, Context, Shard, Topic};
+use quorate_types::{Millis, TopicName};
 
 impl Shard {
-    /// What a shorter retention or window does not hold any more goes with this entry, as far as its budget reaches.
+    /// Messages, keys and message ids that the new settings do not keep are deleted by this entry, or by ticks if there are many.
     pub(crate) fn configure_topic(
         &mut self,
         name: &TopicName,
-        config: &TopicConfig,
+        settings: &[TopicSetting],
+        mode: ConfigureMode,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        create_topic::check(name, config)?;
         let id = self.topic_id(name.as_str())?;
-        if self.topics.get(&id).is_some_and(|topic| topic.config.spread_by_key != config.spread_by_key) {
-            let text = format!(
-                "whether topic {name} is spread by key is fixed at its creation: configure it as it is, or create another one"
-            );
-            return Err(invalid(text));
+        let Some(topic) = self.topics.get(&id) else { return Ok(Answer::Done) };
+        let config = topic.config.with(settings);
+        create_topic::check(name, &config)?;
+        self.check_alternate(name, &config, ctx.limits)?;
+        ctx.count_steps(topic.blocks.len() as u64);
+        let answer = topic.deleted_by(&config, ctx.now).reply(mode, format_args!("topic {name}"))?;
+        if mode == ConfigureMode::DryRun {
+            return Ok(answer);
         }
-        self.check_alternate(name, config, ctx.limits)?;
         if let Some(topic) = self.topics.get_mut(&id) {
             topic.message_ids.reconfigure(topic.config.message_id_window, config.message_id_window, ctx.now);
-            topic.config = config.clone();
+            topic.config = config;
             ctx.touch_topic(id);
         }
         self.forget_message_ids(id, ctx);
         self.forget_keys(id, ctx);
-        Ok(Answer::Done)
+        Ok(answer)
+    }
+}
+
+impl Topic {
+    /// Messages that the current settings retain and `new` does not. Unsettled messages count too: they are deleted once settled.
+    fn deleted_by(&self, new: &TopicConfig, now: Millis) -> Deletion {
+        let kept = |config: &TopicConfig, block: &Block| match self.retains(config, block, now) {
+            true => (block.count, u64::from(block.bytes)),
+            false if config.compacted => (block.needed, block.needed_bytes()),
+            false => (0, 0),
+        };
+        let mut deletion = Deletion::default();
+        for block in self.blocks.values() {
+            let ((messages, bytes), (messages_left, bytes_left)) =
+                (kept(&self.config, block), kept(new, block));
+            deletion.add(messages.saturating_sub(messages_left).into(), bytes.saturating_sub(bytes_left));
+        }
+        deletion
     }
 }

@@ -24,7 +24,7 @@ impl Shard {
             Some(subscription) if subscription.config == *config => return Ok(Answer::Done),
             Some(_) => {
                 let text = format!(
-                    "subscription {name} is there with other settings: delete it, or choose another name"
+                    "subscription {name} already exists with other settings: configure it, or choose another name"
                 );
                 return Err(Refusal::new(Reason::SubscriptionExists, text));
             }
@@ -39,7 +39,8 @@ impl Shard {
         }
         self.last_subscription += 1;
         let id = SubscriptionId::new(self.last_subscription);
-        self.subscriptions.insert(id, Subscription::new(id, name.clone(), config.clone()));
+        let subscription = Subscription::new(id, name.clone(), config.clone());
+        self.subscriptions.insert(id, Subscription { next_position: self.first_position, ..subscription });
         self.subscription_names.insert(name.clone(), id);
         self.limited.add(config);
         ctx.touch_subscription(id);
@@ -47,7 +48,7 @@ impl Shard {
     }
 
     /// Where its dead letters go is on every shard, as the subscription is.
-    fn have_dead_letter_topic(
+    pub(super) fn have_dead_letter_topic(
         &mut self,
         name: &SubscriptionName,
         topic: &TopicName,
@@ -69,7 +70,8 @@ impl Shard {
     }
 }
 
-fn check(name: &SubscriptionName, config: &SubscriptionConfig) -> Result<(), Refusal> {
+/// Refuses settings that are out of range or contradict each other.
+pub(super) fn check(name: &SubscriptionName, config: &SubscriptionConfig) -> Result<(), Refusal> {
     if config.lease_timeout.as_millis() == 0 {
         let text = format!("the lease timeout of subscription {name} is less than 1 ms: choose a longer one");
         return Err(invalid(text));

@@ -8,6 +8,7 @@ mod close_session;
 mod close_shard;
 mod commit;
 mod compact;
+mod configure_subscription;
 mod configure_topic;
 mod create_namespace;
 mod create_subscription;

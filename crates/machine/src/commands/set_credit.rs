@@ -8,7 +8,9 @@ use quorate_types::ConsumerId;
 impl Shard {
     /// A credit below what the consumer holds takes nothing away: it is granted no more until it has settled.
     pub(crate) fn set_credit(&mut self, id: ConsumerId, credit: u32, ctx: &mut Context<'_>) -> Reply {
-        check_credit(credit, ctx.limits.credit_max)?;
+        if credit > 0 {
+            check_credit(credit, ctx.limits.credit_max)?;
+        }
         let consumer = self.consumers.get_mut(&id).ok_or_else(|| unknown_consumer(id))?;
         consumer.credit = credit;
         ctx.touch(consumer.row());

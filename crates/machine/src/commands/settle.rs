@@ -1,4 +1,4 @@
-//! Ends leases: ack, nack, reject; or lets them go on.
+//! Ends leases (ack, nack, reject, release) or extends them.
 
 use super::{invalid, unknown_consumer};
 use crate::applied::{Answer, Reply, SettleResult};
@@ -27,7 +27,14 @@ impl Shard {
         self.take_back_overtaken(subscription, ctx);
         let leases = self.consumers.get(&id).map_or(0, |consumer| consumer.leases.len() as u64);
         check(settlements.iter().map(|s| (s, leases)), ctx)?;
-        let results = settlements.iter().map(|s| self.settle_one(id, subscription, s, ctx)).collect();
+        let mut results = Vec::with_capacity(settlements.len());
+        for settlement in settlements {
+            // An earlier settlement may have returned a message. Later messages of its key must not be completed before it.
+            if !settlement.verdict.returns_message() {
+                self.take_back_overtaken(subscription, ctx);
+            }
+            results.push(self.settle_one(id, subscription, settlement, ctx));
+        }
         ctx.touch_subscription(subscription);
         Ok(Answer::Settled { results })
     }
@@ -117,6 +124,10 @@ impl Shard {
             Verdict::NackAfter { delay_ms } => {
                 let ending = Ending::Postponed(Duration::from_millis(u64::from(delay_ms)));
                 self.give_back(place, &lease, lease.count, ending, ctx);
+            }
+            Verdict::Release => {
+                probe::sometimes("message released");
+                self.give_back(place, &lease, 0, Ending::Gone, ctx);
             }
             Verdict::Reject => self.give_up(place, &lease, DeathReason::Rejected, ctx),
             Verdict::Extend => return self.extend(subscription, &taken, ctx),

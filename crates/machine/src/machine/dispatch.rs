@@ -127,6 +127,7 @@ impl Machine {
             | Op::ConfigureTopic { .. }
             | Op::DeleteTopic { .. }
             | Op::CreateSubscription { .. }
+            | Op::ConfigureSubscription { .. }
             | Op::DeleteSubscription { .. }
             | Op::Bind { .. }
             | Op::Unbind { .. }
@@ -161,7 +162,12 @@ impl Machine {
         let shard = self.shard_only()?;
         match op {
             Op::CreateTopic { topic, config } => shard.create_topic(topic, config, ctx),
-            Op::ConfigureTopic { topic, config } => shard.configure_topic(topic, config, ctx),
+            Op::ConfigureTopic { topic, settings, mode } => {
+                shard.configure_topic(topic, settings, *mode, ctx)
+            }
+            Op::ConfigureSubscription { subscription, settings, mode } => {
+                shard.configure_subscription(subscription, settings, *mode, ctx)
+            }
             Op::DeleteTopic { topic } => shard.delete_topic(topic, ctx),
             Op::CreateSubscription { subscription, config, create_topic } => {
                 shard.create_subscription(subscription, config, *create_topic, ctx)

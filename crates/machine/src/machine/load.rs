@@ -121,6 +121,7 @@ impl Machine {
                 last_topic: s.last_topic,
                 last_subscription: s.last_subscription,
                 last_binding: s.last_binding,
+                first_position: s.first_position,
                 ..meta
             },
             Body::System(s) => Meta { last_namespace: s.last_namespace, last_group: s.last_group, ..meta },
@@ -168,6 +169,7 @@ impl Machine {
             Body::Shard(s) => {
                 (s.last_topic, s.last_subscription) = (meta.last_topic, meta.last_subscription);
                 s.last_binding = meta.last_binding;
+                s.first_position = meta.first_position;
             }
             Body::System(s) => (s.last_namespace, s.last_group) = (meta.last_namespace, meta.last_group),
         }

@@ -35,11 +35,7 @@ impl Machine {
         let Some(shard) = self.shard() else { return 1 };
         let (topics, subscriptions) = (shard.topics.len() as u64, shard.subscriptions.len() as u64);
         match op {
-            Op::CreateTopic { config, .. } | Op::ConfigureTopic { config, .. }
-                if config.alternate_topic.is_none() =>
-            {
-                1
-            }
+            Op::CreateTopic { config, .. } if config.alternate_topic.is_none() => 1,
             Op::CreateTopic { .. } | Op::ConfigureTopic { .. } | Op::BindTopic { .. } => {
                 1 + topics * STEPS_PER_PASSING_TOPIC
             }

@@ -1,7 +1,7 @@
 //! What a leader has found in blocks, which apply does not read.
 
 use crate::options::MessageOptions;
-use quorate_types::TopicId;
+use quorate_types::{SubscriptionId, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// A block that is written anew.
@@ -15,6 +15,26 @@ pub struct CompactedBlock {
     pub index: u64,
     /// What is needed of it, in order.
     pub runs: Vec<KeptRun>,
+    /// All runs of subscriptions that contain messages of the block, in ascending order.
+    pub unsettled: Vec<RunRef>,
+}
+
+/// Identifies a run of consecutive messages in a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RunRef {
+    /// The subscription.
+    pub subscription: SubscriptionId,
+    /// The first message of the run.
+    pub place: RunPlace,
+}
+
+/// The place of a message in a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RunPlace {
+    /// Ready, leased or delayed at this position.
+    Queued(u64),
+    /// The dead letter with this number.
+    Dead(u64),
 }
 
 /// Consecutive messages of a block that are needed, with their fragment.

@@ -2,7 +2,7 @@
 
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::op::ConsumerIdentity;
-use crate::shard::Consumer;
+use crate::shard::{Consumer, Holding};
 use quorate_types::{ConsumerId, NodeId, SubscriptionId};
 use serde::{Deserialize, Serialize};
 
@@ -12,19 +12,25 @@ pub(crate) struct ConsumerRow {
     subscription: SubscriptionId,
     credit: u32,
     granted: u64,
+    holding: Holding,
     priority: i32,
     place: u64,
     identity: Option<ConsumerIdentity>,
 }
 
 pub(crate) fn encode(consumer: &Consumer) -> Vec<u8> {
-    let Consumer { node, subscription, credit, granted, priority, place, identity, .. } = *consumer;
-    encode_row(&ConsumerRow { node, subscription, credit, granted, priority, place, identity })
+    let Consumer { node, subscription, credit, granted, holding, priority, place, identity, .. } = *consumer;
+    encode_row(&ConsumerRow { node, subscription, credit, granted, holding, priority, place, identity })
 }
 
 pub(crate) fn decode(id: ConsumerId, bytes: &[u8]) -> Result<Consumer, DecodeError> {
-    let ConsumerRow { node, subscription, credit, granted, priority, place, identity } = decode_row(bytes)?;
-    Ok(Consumer { granted, ..Consumer::new(id, node, subscription, credit, (priority, place), identity) })
+    let ConsumerRow { node, subscription, credit, granted, holding, priority, place, identity } =
+        decode_row(bytes)?;
+    Ok(Consumer {
+        granted,
+        holding,
+        ..Consumer::new(id, node, subscription, credit, (priority, place), identity)
+    })
 }
 
 #[cfg(test)]
@@ -39,6 +45,7 @@ mod tests {
             let mut consumer =
                 Consumer::new(id, NodeId::new(1), SubscriptionId::new(2), 1_000, (-7, 1 << 40), identity);
             consumer.granted = 1 << 40;
+            consumer.holding = Holding::Isolated;
             assert_eq!(decode(id, &encode(&consumer)), Ok(consumer));
         }
     }

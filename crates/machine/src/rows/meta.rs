@@ -1,6 +1,6 @@
 //! One row: time, the chain, the position in the log, and the counters that ids come from.
 
-use crate::codec::{DecodeError, decode_row, encode_row};
+use crate::codec::{DecodeError, counted, decode_row, encode_row};
 use quorate_types::{LogId, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,7 @@ pub(crate) struct Meta {
     pub(crate) last_topic: u64,
     pub(crate) last_subscription: u64,
     pub(crate) last_binding: u64,
+    pub(crate) first_position: u64,
     pub(crate) last_namespace: u64,
     pub(crate) last_group: u64,
 }
@@ -24,7 +25,9 @@ pub(crate) fn encode(meta: &Meta) -> Vec<u8> {
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Meta, DecodeError> {
-    decode_row(bytes)
+    let meta: Meta = decode_row(bytes)?;
+    counted(&[meta.first_position])?;
+    Ok(meta)
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ fn of_a_group() -> Vec<Shape> {
         last_topic: 302,
         last_subscription: 303,
         last_binding: 304,
+        first_position: 70_000,
         last_namespace: 305,
         last_group: 306,
     };

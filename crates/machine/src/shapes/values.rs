@@ -9,14 +9,16 @@ use crate::codec::entry;
 use crate::config::{DeadLetterLimits, SubscriptionConfig, SubscriptionKind, TopicConfig};
 use crate::op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, DeadLetterRange, GatheredBlock, GatheredPart,
-    KeptRun, Match, NodeRecord, Op, Publish, PublishRun, SeekTo, Start,
+    KeptRun, Match, NodeRecord, Op, Publish, PublishRun, RunPlace, RunRef, SeekTo, Start,
 };
 use crate::options::{KeyHash, Label, MessageOptions};
 use crate::producers::Producer;
 use crate::provenance::DeathReason;
 use crate::publishes::Publishes;
 use crate::sessions::Party;
+use crate::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
 use crate::settlement::{Settlement, Verdict};
+use crate::shard::Holding;
 use bytes::Bytes;
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName, MatchRule, Millis,
@@ -152,7 +154,16 @@ fn metadata() -> Vec<Op> {
     let filter = Filter::parse("orders.#").unwrap();
     vec![
         Op::CreateTopic { topic: topic("orders"), config: topic_config() },
-        Op::ConfigureTopic { topic: topic("orders"), config: TopicConfig::default() },
+        Op::ConfigureTopic {
+            topic: topic("orders"),
+            settings: vec![TopicSetting::Ttl(None)],
+            mode: ConfigureMode::DryRun,
+        },
+        Op::ConfigureSubscription {
+            subscription: subscription(),
+            settings: vec![SubscriptionSetting::MaxAttempts(Some(5))],
+            mode: ConfigureMode::AllowDeletion,
+        },
         Op::DeleteTopic { topic: topic("orders") },
         Op::CreateSubscription {
             subscription: subscription(),
@@ -226,6 +237,7 @@ fn way_of_a_message() -> Vec<Op> {
                 first: 300,
                 index: 70_000,
                 runs: vec![KeptRun { offset: 301, count: 2, fragment_bytes: 600 }],
+                unsettled: vec![RunRef { subscription: SubscriptionId::new(5), place: RunPlace::Dead(7) }],
             }],
         },
         Op::Gather {
@@ -279,6 +291,7 @@ fn answers() -> Vec<Answer> {
         Answer::Committed { appended: vec![appended()], log_id },
         Answer::Settled { results: vec![SettleResult { settled: 300, stale: 1 }] },
         Answer::Purged { messages: 70_000 },
+        Answer::Configured(Deletion { messages: 300, bytes: 70_000 }),
         Answer::Cancelled { subscriptions: 2 },
         Answer::NamespaceCreated {
             id: NamespaceId::new(2),
@@ -315,8 +328,14 @@ fn parts() -> Vec<Shape> {
     let second = Duration::from_secs(1);
     let starts = [Start::Latest, Start::Offset(300), Start::Time(Millis::new(1 << 41))];
     let mark = MarkName::parse("noon").unwrap();
-    let verdicts =
-        [Verdict::Ack, Verdict::Nack, Verdict::Reject, Verdict::NackAfter { delay_ms: 300 }, Verdict::Extend];
+    let verdicts = [
+        Verdict::Ack,
+        Verdict::Nack,
+        Verdict::Reject,
+        Verdict::NackAfter { delay_ms: 300 },
+        Verdict::Extend,
+        Verdict::Release,
+    ];
     let backoffs = [
         Backoff::None,
         Backoff::Fixed { delay: second },
@@ -353,11 +372,46 @@ fn parts() -> Vec<Shape> {
     all.extend(full.map(|when| Shape::variant("when_full", when)));
     all.extend(kinds.map(|kind| Shape::variant("subscription_kind", kind)));
     all.extend([MatchRule::All, MatchRule::Any].map(|rule| Shape::variant("match_rule", rule)));
+    all.extend(
+        [Holding::One, Holding::Isolated, Holding::Several].map(|held| Shape::variant("holding", held)),
+    );
+    all.extend([RunPlace::Queued(300), RunPlace::Dead(7)].map(|place| Shape::variant("run_place", place)));
     all.extend(deaths.map(|death| Shape::variant("death", death)));
     all.extend(parties.map(|party| Shape::variant("party", party)));
     all.extend(
         [Kind::Refused, Kind::Retryable, Kind::Fatal].map(|kind| Shape::variant("kind_of_reason", kind)),
     );
+    all
+}
+
+fn settings() -> Vec<Shape> {
+    let modes = [ConfigureMode::KeepMessages, ConfigureMode::AllowDeletion, ConfigureMode::DryRun];
+    let mut all = Vec::from(modes.map(|mode| Shape::variant("configure_mode", mode)));
+    let config = topic_config();
+    let of_topic = [
+        TopicSetting::RetentionAge(config.retention_age),
+        TopicSetting::RetentionBytes(config.retention_bytes),
+        TopicSetting::Ttl(config.ttl),
+        TopicSetting::AlternateTopic(config.alternate_topic),
+        TopicSetting::Compacted(config.compacted),
+        TopicSetting::MessageIdWindow(config.message_id_window),
+    ];
+    all.extend(of_topic.map(|setting| Shape::variant("topic_setting", setting)));
+    let config = subscription_config();
+    let of_subscription = [
+        SubscriptionSetting::LeaseTimeout(config.lease_timeout),
+        SubscriptionSetting::MaxAttempts(config.max_attempts),
+        SubscriptionSetting::Backoff(config.backoff),
+        SubscriptionSetting::DeadLetterTopic(config.dead_letter_topic),
+        SubscriptionSetting::DeadLetterExpired(config.dead_letter_expired),
+        SubscriptionSetting::DeadLetterAge(config.dead_letters.age),
+        SubscriptionSetting::DeadLetterMessagesMax(config.dead_letters.messages_max),
+        SubscriptionSetting::DeadLetterBytesMax(config.dead_letters.bytes_max),
+        SubscriptionSetting::BacklogMessagesMax(config.backlog.messages_max),
+        SubscriptionSetting::BacklogBytesMax(config.backlog.bytes_max),
+        SubscriptionSetting::WhenFull(config.backlog.when_full),
+    ];
+    all.extend(of_subscription.map(|setting| Shape::variant("subscription_setting", setting)));
     all
 }
 
@@ -398,6 +452,7 @@ pub(super) fn shapes() -> Vec<Shape> {
     all.extend(answers().into_iter().map(|answer| Shape::variant("answer", answer)));
     all.extend(effects().into_iter().map(|effect| Shape::variant("effect", effect)));
     all.extend(parts());
+    all.extend(settings());
     all.extend(frames());
     all
 }

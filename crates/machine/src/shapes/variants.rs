@@ -7,12 +7,14 @@ use crate::backoff::Backoff;
 use crate::backup::{NamespaceRestore, RestoreStep};
 use crate::batch::Origin;
 use crate::config::SubscriptionKind;
-use crate::op::{Op, SeekTo, Start};
+use crate::op::{Op, RunPlace, SeekTo, Start};
 use crate::provenance::DeathReason;
 use crate::quota::QuotaOf;
 use crate::rows::RowKey;
 use crate::sessions::Party;
+use crate::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
 use crate::settlement::Verdict;
+use crate::shard::Holding;
 use quorate_types::{Kind, MatchRule, Permission};
 
 /// An enum whose variants are stored by their place.
@@ -50,10 +52,11 @@ variants! {
         CreateSubscription DeleteSubscription Bind Unbind BindTopic UnbindTopic Route Compact Purge Cancel Seek Mark DeleteMark
         CloseShard OpenShard Publish PublishEach Commit Attach Detach SetCredit Settle FormCluster RegisterNode CreateNamespace
         KeepNamespace DeleteNamespace RaiseVersion Gather Restore RestoreNamespace Access PutQuota DeleteQuota JoinNode RemoveNode
-        ForgetNode MoveGroup GroupMoved BeginDrain EndDrain Redrive RedriveToOrigin Discard
+        ForgetNode MoveGroup GroupMoved BeginDrain EndDrain Redrive RedriveToOrigin Discard ConfigureSubscription
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published PublishedEach Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
+        Configured
     }
     "key" RowKey {
         Meta Limits Session Answers Topic Binding Block Subscription Page Consumer Node Namespace Placement CatchUp Closing Mark
@@ -64,7 +67,15 @@ variants! {
     "origin" Origin { Session Leader }
     "start" Start { Latest Offset Time }
     "seek" SeekTo { Start Mark }
-    "verdict" Verdict { Ack Nack Reject NackAfter Extend }
+    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release }
+    "holding" Holding { One Isolated Several }
+    "run_place" RunPlace { Queued Dead }
+    "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
+    "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow }
+    "subscription_setting" SubscriptionSetting {
+        LeaseTimeout MaxAttempts Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
+        BacklogMessagesMax BacklogBytesMax WhenFull
+    }
     "backoff" Backoff { None Fixed Linear Exponential }
     "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest }
     "subscription_kind" SubscriptionKind { Shared Exclusive Failover KeyShared }

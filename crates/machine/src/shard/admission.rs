@@ -83,7 +83,7 @@ impl Shard {
                 Verdict::Nack | Verdict::NackAfter { .. } if subscription.config.is_last(lease.attempt) => {
                     Some(DeathReason::MaxAttempts)
                 }
-                Verdict::Nack | Verdict::NackAfter { .. } | Verdict::Extend => continue,
+                Verdict::Nack | Verdict::NackAfter { .. } | Verdict::Extend | Verdict::Release => continue,
             };
             let gone = Gone::from(&lease.part(begin - position, end - begin));
             let count =

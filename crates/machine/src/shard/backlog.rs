@@ -129,12 +129,12 @@ impl Shard {
 
 impl Block {
     /// Bytes of the `count` messages behind the first `skipped`: their share. Shares of parts add up to that of the whole.
-    pub(super) fn share(&self, skipped: u64, count: u64) -> u64 {
+    pub(crate) fn share(&self, skipped: u64, count: u64) -> u64 {
         share((self.bytes, self.count), skipped, count)
     }
 
     /// How many messages behind the first `skipped` have so many bytes together; all of them if they have less.
-    fn messages_of(&self, skipped: u64, bytes: u64) -> u64 {
+    pub(crate) fn messages_of(&self, skipped: u64, bytes: u64) -> u64 {
         let (all, count) = (u64::from(self.bytes), u64::from(self.count));
         let left = count.saturating_sub(skipped);
         match self.share(0, skipped).saturating_add(bytes) {

@@ -261,11 +261,7 @@ impl Shard {
             check_derived(subscription, &mut found);
             self.check_backlog_bytes(subscription, &mut found);
             let idle = subscription.grants_nothing(now);
-            let waiting = match subscription.config.kind {
-                SubscriptionKind::KeyShared => self.keeps_waiting(subscription.id),
-                _ => !subscription.ready.is_empty() && self.takers(subscription) > 0,
-            };
-            if waiting && !idle && self.doomed.is_empty() {
+            if self.can_grant(subscription) && !idle && self.doomed.is_empty() {
                 found.push(Violation::Waiting { subscription: subscription.name.clone() });
             }
         }
@@ -447,7 +443,7 @@ fn check_derived(subscription: &Subscription, found: &mut Vec<Violation>) {
     fresh.dead = DeadLetters::with_next_number(subscription.dead.next_number);
     subscription.dead.runs().for_each(|(number, letters)| fresh.dead.insert(number, *letters));
     let derived = |s: &Subscription| {
-        let queue = (s.by_priority.clone(), s.keys.clone());
+        let queue = (s.by_priority.clone(), s.backing_off.clone(), s.keys.clone());
         let times = (s.expiries.clone(), s.deadlines.clone(), s.delays.clone());
         (queue, times, s.scheduled.clone(), s.dead.clone())
     };

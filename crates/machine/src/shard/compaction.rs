@@ -1,13 +1,15 @@
-//! Entries of which little is needed: by messages alone that are the newest of their key, and by less than half of their bytes.
+//! Compaction: replacing a block by copies of its needed messages, so that its log entry can be deleted.
 //!
-//! A block at rest keeps the whole entry in which it lies. So the leader reads what is needed of such entries and proposes it
-//! anew, in one entry; apply reads no bytes. Offsets, times and what is said of where messages came from stay.
+//! A message is needed while it is unsettled, a dead letter, or the newest of its key. It keeps its whole entry on disk. If less than
+//! half of an entry is needed, the leader reads those messages and proposes copies. Offsets, timestamps and origins stay the same.
+//!
+//! This module tracks the entries that only keys need. [`super::SparseSearch`] finds those with unsettled messages.
 
 use super::topic::{Block, Topic};
 use super::view::BlockSlice;
-use super::{Context, Shard};
-use crate::op::KeptRun;
-use quorate_types::{Millis, TopicId};
+use super::{Context, Shard, Stretch, union};
+use crate::op::{KeptRun, RunRef};
+use quorate_types::{Millis, TopicId, probe};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -41,7 +43,9 @@ pub struct LooseBlock {
     pub first: u64,
     /// The entry in which it lies.
     pub index: u64,
-    /// Where its messages lie that are the newest of their key, in order, consecutive ones together.
+    /// The runs of subscriptions that contain its messages, in ascending order.
+    pub unsettled: Vec<RunRef>,
+    /// Its needed messages, in order.
     pub slices: Vec<BlockSlice>,
     /// Bytes of these, about.
     pub bytes: u64,
@@ -83,67 +87,82 @@ impl Compaction {
 }
 
 impl Topic {
-    /// Whether something else than its keys holds a settled block: retention, or a subscription that catches up.
-    fn is_held_back(&self, first: u64, block: &Block, now: Millis) -> bool {
-        let young = self.config.retention_age.is_some_and(|age| block.stamp.after(age) > now);
-        young || self.held_by_size(block) || block.is_held(first, self.held_from())
+    /// Whether all messages of a block must be kept: for retention, or for a subscription that is catching up.
+    pub(super) fn is_held_back(&self, first: u64, block: &Block, now: Millis) -> bool {
+        self.retains(&self.config, block, now) || block.is_held(first, self.held_from())
     }
 
-    /// The messages of a block that are the newest of their key, consecutive ones together.
-    fn needed_of(&self, first: u64, block: &Block) -> Vec<(u64, u64)> {
-        let mut runs: Vec<(u64, u64)> = Vec::new();
-        for (offset, _) in self.newest.range(first, first + u64::from(block.count)) {
-            match runs.last_mut() {
-                Some((begin, count)) if *begin + *count == offset => *count += 1,
-                _ => runs.push((offset, 1)),
-            }
-        }
-        runs
-    }
-
-    /// Puts parts of a block in its place, which lie one behind the other from byte `at` of the entry's block on. What is not the
-    /// newest of its key any more is left out, where that is a whole part. Changes nothing if the block is not what the leader
-    /// has seen, or would lose what is needed. Answers how many blocks there are in place of it.
+    /// Replaces a block by copies of some of its messages, which follow each other from byte `at` of this entry's block on.
+    /// `unsettled` are the block's messages in each run of a subscription.
+    ///
+    /// Returns the number of new blocks: 0 if the block has moved since the leader read it, or if a needed message would be lost.
     pub(crate) fn replace(
         &mut self,
         (first, index): (u64, u64),
-        runs: &[KeptRun],
-        mut at: u32,
+        (runs, unsettled): (&[KeptRun], &[Stretch]),
+        at: u32,
         ctx: &mut Context<'_>,
     ) -> u32 {
-        let found = self.blocks.get(&first).filter(|block| block.index == index && block.is_at_rest());
-        let Some(block) = found.filter(|block| !self.is_held_back(first, block, ctx.now)).cloned() else {
-            return 0;
-        };
-        let needed = |run: &KeptRun| {
-            let end = run.offset.saturating_add(u64::from(run.count));
-            u32::try_from(self.newest.range(run.offset, end).count()).unwrap_or(u32::MAX)
-        };
-        let counts: Vec<u32> = runs.iter().map(needed).collect();
-        if !lie_within(runs, (first, block.count))
-            || counts.iter().map(|n| u64::from(*n)).sum::<u64>() != u64::from(block.needed)
-        {
-            return 0;
+        let found = self.blocks.get(&first).filter(|block| block.index == index && !self.is_doomed());
+        let Some(block) = found.filter(|block| !self.is_held_back(first, block, ctx.now)) else { return 0 };
+        let parts = self.parts((first, block), (runs, unsettled), at, ctx);
+        let Some(parts) = parts.filter(|parts| !parts.is_empty()) else { return 0 };
+        let mut stale = self.stale.since(first);
+        if block.live > 0 {
+            probe::sometimes("unsettled messages compacted");
+            // An unsettled message may be superseded within its block. After the split, tombstones must wait for its part.
+            stale = stale.into_iter().chain((!self.newest.is_empty()).then_some(first)).min();
         }
-        let stale = self.stale.since(first);
         self.remove(first, ctx);
-        let mut placed = 0;
-        for (run, needed) in runs.iter().zip(counts) {
-            let KeptRun { offset, count, fragment_bytes: bytes } = *run;
-            if needed > 0 {
-                let skipped = u32::try_from(offset - first).unwrap_or(u32::MAX);
-                let origin = block.origin.as_deref().map(|origin| Box::new(origin.after(skipped).moved()));
-                let (index, entry_bytes) = (ctx.id.index, ctx.block_bytes);
-                let part =
-                    Block { index, fragment: at, count, bytes, needed, origin, entry_bytes, ..block.clone() };
-                self.place(offset, part, ctx);
-                // What was superseded while the leader was reading is still there.
-                self.note_stale(offset, stale.filter(|_| needed < count), ctx);
-                placed += 1;
-            }
-            at = at.saturating_add(bytes);
+        ctx.topics.insert(self.id);
+        let placed = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+        for (offset, part) in parts {
+            self.note_stale(offset, stale.filter(|_| part.needed < part.count), ctx);
+            self.place(offset, part, ctx);
         }
         placed
+    }
+
+    /// A block for each run that has needed messages, by first offset. `None` if the runs do not cover all needed messages.
+    fn parts(
+        &self,
+        (first, block): (u64, &Block),
+        (runs, unsettled): (&[KeptRun], &[Stretch]),
+        mut at: u32,
+        ctx: &Context<'_>,
+    ) -> Option<BTreeMap<u64, Block>> {
+        if !lie_within(runs, (first, block.count)) {
+            return None;
+        }
+        let mut parts = BTreeMap::new();
+        for &KeptRun { offset, count, fragment_bytes: bytes } in runs {
+            let end = offset + u64::from(count);
+            // A merged block has several timestamps, but each part has only one.
+            let piece = self.pieces(offset, end).next().filter(|piece| piece.count == u64::from(count))?;
+            let skipped = u32::try_from(offset - first).ok()?;
+            let part = Block {
+                begin: block.begin,
+                stamp: piece.stamp,
+                timed: block.timed,
+                weighed: block.weighed,
+                origin: block.origin.as_deref().map(|origin| Box::new(origin.after(skipped).moved())),
+                needed: u32::try_from(self.newest.range(offset, end).count()).ok()?,
+                ..Block::new(at, count, bytes, ctx)
+            };
+            parts.insert(offset, part);
+            at = at.saturating_add(bytes);
+        }
+        for &(begin, count) in unsettled {
+            let from = *parts.range(..=begin).next_back()?.0;
+            for (&offset, part) in parts.range_mut(from..begin + count) {
+                part.live +=
+                    (begin + count).min(offset + u64::from(part.count)).saturating_sub(begin.max(offset));
+            }
+        }
+        parts.retain(|_, part| part.live > 0 || part.needed > 0);
+        let live: u64 = parts.values().map(|part| part.live).sum();
+        let needed: u32 = parts.values().map(|part| part.needed).sum();
+        ((live, needed) == (block.live, block.needed)).then_some(parts)
     }
 
     fn place(&mut self, first: u64, block: Block, ctx: &mut Context<'_>) {
@@ -192,7 +211,7 @@ impl Shard {
             last = Some(*index);
             let resting = self.compaction.resting.get(index).into_iter().flat_map(|r| r.blocks.keys());
             let blocks: Option<Vec<LooseBlock>> =
-                resting.map(|(topic, first)| self.loose_block(*topic, *first, now)).collect();
+                resting.map(|(topic, first)| self.loose_block((*topic, *first), Vec::new(), now)).collect();
             found.extend(blocks.unwrap_or_default());
         }
         (found, last)
@@ -203,16 +222,28 @@ impl Shard {
     pub fn stale_blocks(&self, max: usize, now: Millis) -> Vec<LooseBlock> {
         let topics = self.compacted.iter().filter_map(|id| self.topics.get(id));
         let stale = topics.flat_map(|topic| topic.stale_for_long(now).map(move |first| (topic.id, first)));
-        stale.filter_map(|(topic, first)| self.loose_block(topic, first, now)).take(max).collect()
+        stale
+            .filter_map(|(topic, first)| self.loose_block((topic, first), Vec::new(), now))
+            .take(max)
+            .collect()
     }
 
-    fn loose_block(&self, topic: TopicId, first: u64, now: Millis) -> Option<LooseBlock> {
+    /// The needed messages of a block. `None` if it cannot be compacted now, or if `unsettled` lacks a run with its messages.
+    pub(super) fn loose_block(
+        &self,
+        (topic, first): (TopicId, u64),
+        unsettled: Vec<RunRef>,
+        now: Millis,
+    ) -> Option<LooseBlock> {
         let state = self.topics.get(&topic)?;
-        let is_free = |block: &&Block| block.is_at_rest() && !state.is_held_back(first, block, now);
-        let block = state.blocks.get(&first).filter(is_free)?;
-        let needed = state.needed_of(first, block);
+        let block = state.blocks.get(&first).filter(|block| !state.is_held_back(first, block, now))?;
+        let mut needed = self.unsettled_in((topic, first), &unsettled)?;
+        needed
+            .extend(state.newest.range(first, first + u64::from(block.count)).map(|(offset, _)| (offset, 1)));
+        let needed = Some(union(needed)).filter(|needed| !needed.is_empty())?;
         let slices = needed.iter().flat_map(|(offset, count)| self.locate(topic, *offset, *count)).collect();
-        Some(LooseBlock { topic, first, index: block.index, slices, bytes: block.needed_bytes() })
+        let bytes = block.share(0, needed.iter().map(|(_, count)| count).sum());
+        Some(LooseBlock { topic, first, index: block.index, unsettled, slices, bytes })
     }
 
     /// Takes note of blocks that came to rest or rest no more, and of the entries that lost or got some block.

@@ -4,6 +4,7 @@ use super::context::Context;
 use super::subscription::{Ready, Subscription};
 use quorate_types::{Millis, TopicId};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// Consecutive messages that become ready together.
@@ -31,6 +32,8 @@ impl Subscription {
             self.scheduled.insert((run.topic, run.offset, position));
         } else if self.config.kind.has_sticky_keys() {
             self.keys.waits(run.label.key, position);
+        } else if self.config.kind.has_one_active() {
+            self.backing_off.insert((Reverse(run.label.priority), position));
         }
     }
 
@@ -44,6 +47,8 @@ impl Subscription {
             self.scheduled.remove(&(run.topic, run.offset, position));
         } else if self.config.kind.has_sticky_keys() {
             self.keys.waits_no_more(run.label.key, position);
+        } else if self.config.kind.has_one_active() {
+            self.backing_off.remove(&(Reverse(run.label.priority), position));
         }
         ctx.touch(self.page(position));
         Some(delayed)

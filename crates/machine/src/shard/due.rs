@@ -145,7 +145,7 @@ impl Shard {
                 return;
             }
             probe::sometimes("lease timed out");
-            self.end_lease(id, position, Ending::Failed, ctx);
+            self.end_lease(id, position, Ending::TimedOut, ctx);
         }
     }
 

@@ -1,7 +1,7 @@
 //! From ready to leased, and back.
 
 use super::Shard;
-use super::consumer::Consumer;
+use super::consumer::{Consumer, Holding};
 use super::context::Context;
 use super::returns::Ending;
 use super::subscription::{Lease, Subscription};
@@ -15,6 +15,8 @@ impl Shard {
     /// Leases what is ready to whoever has credit, in order of position. The consumers take turns; each pass
     /// spreads what is there evenly, so that a burst does not end with one of them and none starves.
     pub(crate) fn grant(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        // Found once, because no consumer becomes idle during a grant.
+        let mut idle = None;
         while let Some(subscription) = self.subscriptions.get(&id) {
             let turns = self.takers(subscription).min(subscription.ledger.ready);
             if turns == 0 || subscription.grants_nothing(ctx.now) {
@@ -23,16 +25,64 @@ impl Shard {
             if subscription.config.kind.has_sticky_keys() {
                 return self.grant_by_key(id, ctx);
             }
-            for turn in 0..turns {
-                if !self.turn(id, turns - turn, ctx) {
-                    return;
-                }
+            let all_served = (0..turns).all(|turn| self.turn(id, turns - turn, ctx));
+            if !all_served && !self.grant_isolated(id, &mut idle, ctx) {
+                return;
             }
         }
     }
 
+    /// Leases the first message of the queue to an idle consumer if it must be delivered alone. Returns whether it was leased.
+    ///
+    /// Without an idle consumer the whole queue waits. Otherwise busy consumers would be refilled and never become idle.
+    fn grant_isolated(
+        &mut self,
+        id: SubscriptionId,
+        idle: &mut Option<std::vec::IntoIter<ConsumerId>>,
+        ctx: &mut Context<'_>,
+    ) -> bool {
+        let Some(subscription) = self.subscriptions.get(&id) else { return false };
+        let front = subscription.front().filter(|front| subscription.must_isolate(*front));
+        let is_deleted =
+            |front: &u64| subscription.ready.get(front).is_some_and(|run| self.is_doomed(run.topic));
+        let Some(front) = front.filter(|front| !is_deleted(front)) else { return false };
+        let idle = idle.get_or_insert_with(|| self.idle_takers(subscription).into_iter());
+        let Some(next) = idle.find(|consumer| self.is_idle(*consumer)) else { return false };
+        let (Some(subscription), Some(consumer)) =
+            (self.subscriptions.get_mut(&id), self.consumers.get_mut(&next))
+        else {
+            return false;
+        };
+        lease(subscription, consumer, (front, 1), ctx) > 0
+    }
+
+    /// Consumers that hold no message and may be granted one, in the order of their turns.
+    fn idle_takers(&self, subscription: &Subscription) -> Vec<ConsumerId> {
+        let mut takers = match subscription.config.kind.has_one_active() {
+            true => Vec::from_iter(only_taker(subscription, &self.consumers)),
+            false => subscription.free.levels(subscription.served).concat(),
+        };
+        takers.retain(|consumer| self.is_idle(*consumer));
+        takers
+    }
+
+    pub(super) fn is_idle(&self, consumer: ConsumerId) -> bool {
+        self.consumers.get(&consumer).is_some_and(|consumer| consumer.outstanding == 0)
+    }
+
+    /// Whether a ready message could be leased now.
+    pub(super) fn can_grant(&self, subscription: &Subscription) -> bool {
+        if subscription.config.kind.has_sticky_keys() {
+            return self.can_grant_by_key(subscription);
+        }
+        subscription.front().is_some_and(|front| match subscription.must_isolate(front) {
+            true => !self.idle_takers(subscription).is_empty(),
+            false => self.takers(subscription) > 0,
+        })
+    }
+
     /// How many consumers are granted by turns what is ready.
-    pub(super) fn takers(&self, subscription: &Subscription) -> u64 {
+    fn takers(&self, subscription: &Subscription) -> u64 {
         match subscription.config.kind.has_one_active() {
             true => u64::from(only_taker(subscription, &self.consumers).is_some()),
             false => subscription.free.count() as u64,
@@ -49,8 +99,6 @@ impl Shard {
         let Some(next) = next else { return false };
         let Some(free) = self.consumers.get(&next).map(Consumer::free) else { return false };
         let mut left = subscription.ledger.ready.div_ceil(turns).min(free);
-        subscription.served = Some(next);
-        ctx.touch(RowKey::Subscription(id));
         while left > 0 {
             if !self.skip_doomed(id, ctx) {
                 return false;
@@ -60,15 +108,13 @@ impl Shard {
             else {
                 return false;
             };
-            let Some(front) = subscription.front() else { return false };
+            let front = subscription.front().filter(|front| !subscription.must_isolate(*front));
+            let Some(front) = front else { return false };
             let granted = lease(subscription, consumer, (front, left), ctx);
             if granted == 0 {
                 return false;
             }
             left -= granted;
-            if consumer.free() == 0 {
-                subscription.free.remove(consumer);
-            }
         }
         true
     }
@@ -93,25 +139,28 @@ impl Shard {
     /// Takes a consumer away. Of what it was granted, the first `written` messages of its life count as sent;
     /// all its leases return to their positions.
     pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context<'_>) {
-        let Some(consumer) = self.consumers.remove(&id) else { return };
+        let Some(consumer) = self.consumers.get_mut(&id) else { return };
         ctx.touch(consumer.row());
         ctx.forget(id);
-        let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) else { return };
-        subscription.part(&consumer);
-        if let Some(identity) = consumer.identity {
-            subscription.identities.remove(&identity.token);
+        let subscription = consumer.subscription;
+        if let Some(state) = self.subscriptions.get_mut(&subscription) {
+            state.part(consumer);
+            if let Some(identity) = consumer.identity {
+                state.identities.remove(&identity.token);
+            }
+            ctx.touch_subscription(subscription);
         }
-        let id = subscription.id;
-        for position in consumer.leases {
-            let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-            let Some(lease) = subscription.remove_lease(position, ctx) else { continue };
+        for position in std::mem::take(&mut consumer.leases) {
+            let state = self.subscriptions.get_mut(&subscription);
+            let Some(lease) = state.and_then(|state| state.remove_lease(position, ctx)) else { continue };
             if probe::planted("leases of a detached consumer are dropped") {
                 continue;
             }
             let sent = written.saturating_sub(lease.granted_before);
-            self.give_back((id, position), &lease, sent, Ending::Gone, ctx);
+            self.give_back((subscription, position), &lease, sent, Ending::Gone, ctx);
         }
-        ctx.touch_subscription(id);
+        // Last, because `give_back` asks how many messages the consumer held.
+        self.consumers.remove(&id);
     }
 
     /// Ends a whole lease; its messages return to their positions. They were sent, as far as anyone knows.
@@ -183,6 +232,20 @@ pub(super) fn lease(
     consumer.granted += run.count;
     consumer.outstanding += run.count;
     consumer.leases.insert(position);
+    consumer.holding = if consumer.outstanding > 1 {
+        Holding::Several
+    } else if subscription.config.is_last(run.attempts) {
+        probe::sometimes("message delivered alone");
+        Holding::Isolated
+    } else {
+        Holding::One
+    };
+    if consumer.free() == 0 {
+        subscription.free.remove(consumer);
+    }
+    if subscription.served.replace(consumer.id) != Some(consumer.id) {
+        ctx.touch(RowKey::Subscription(subscription.id));
+    }
     ctx.touch(consumer.row());
     ctx.deliver(consumer.node, consumer.id, lease.run(position));
     subscription.put_lease(position, lease, ctx);

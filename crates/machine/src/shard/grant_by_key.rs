@@ -1,21 +1,26 @@
 //! Grants where keys stick to consumers: to each what it may have, whoever else could have it.
 
 use super::grant::lease;
-use super::{Context, Shard};
-use crate::rows::RowKey;
+use super::{Context, Shard, Subscription};
 use quorate_types::{ConsumerId, SubscriptionId};
 
 impl Shard {
     /// Leases what is ready to whoever has credit and may have it. Those of the highest priority come first; equal ones take
     /// turns, a run at a time.
     pub(super) fn grant_by_key(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
-        let Some(subscription) = self.subscriptions.get(&id) else { return };
-        for mut equals in subscription.free.levels(subscription.served) {
-            // A grant takes a key from the others and gives them none: who can have nothing now cannot later.
-            while !equals.is_empty() {
-                let share = equals.len() as u64;
-                let granted = |consumer: &ConsumerId| self.grant_one(id, *consumer, share, ctx);
-                equals.retain(granted);
+        while let Some(subscription) = self.subscriptions.get(&id) {
+            let ready_before = subscription.ledger.ready;
+            for mut equals in subscription.free.levels(subscription.served) {
+                while !equals.is_empty() {
+                    let share = equals.len() as u64;
+                    equals.retain(|consumer| self.grant_one(id, *consumer, share, ctx));
+                }
+            }
+            // Busy consumers stop at a message that must be delivered alone. They continue once an idle consumer has taken it.
+            let may_continue =
+                |s: &Subscription| s.config.max_attempts.is_some() && s.ledger.ready < ready_before;
+            if !self.subscriptions.get(&id).is_some_and(may_continue) {
+                return;
             }
         }
     }
@@ -34,22 +39,22 @@ impl Shard {
                 continue;
             }
             let Some(consumer) = self.consumers.get_mut(&next) else { return false };
-            let fair = if run.label.key.is_some() { run.count } else { run.count.div_ceil(share) };
-            subscription.served = Some(next);
-            ctx.touch(RowKey::Subscription(id));
-            let granted = lease(subscription, consumer, (position, fair.min(consumer.free())), ctx);
-            if consumer.free() == 0 {
-                subscription.free.remove(consumer);
-                return false;
-            }
-            return granted > 0;
+            let max = if subscription.must_isolate(position) {
+                u64::from(consumer.outstanding == 0)
+            } else if run.label.key.is_some() {
+                consumer.free()
+            } else {
+                run.count.div_ceil(share).min(consumer.free())
+            };
+            return max > 0 && lease(subscription, consumer, (position, max), ctx) > 0 && consumer.free() > 0;
         }
     }
 
-    /// Whether a consumer with credit waits for something that it may have.
-    pub(super) fn keeps_waiting(&self, id: SubscriptionId) -> bool {
-        let Some(subscription) = self.subscriptions.get(&id) else { return false };
-        let mut free = subscription.free.levels(None).into_iter().flatten();
-        free.any(|consumer| subscription.keys.next(consumer).is_some())
+    /// Whether a consumer with credit could be granted a message now.
+    pub(super) fn can_grant_by_key(&self, subscription: &Subscription) -> bool {
+        subscription.free.levels(None).into_iter().flatten().any(|consumer| {
+            let next = subscription.keys.next(consumer);
+            next.is_some_and(|next| !subscription.must_isolate(next) || self.is_idle(consumer))
+        })
     }
 }

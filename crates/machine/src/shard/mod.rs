@@ -32,6 +32,7 @@ mod peek;
 mod place;
 mod returns;
 mod routing;
+mod sparse;
 mod stale;
 mod stretches;
 mod subject_index;
@@ -51,7 +52,7 @@ pub(crate) use closing::Closing;
 use compaction::Compaction;
 pub use compaction::LooseBlock;
 pub(crate) use conclude::Gone;
-pub(crate) use consumer::Consumer;
+pub(crate) use consumer::{Consumer, Holding};
 pub(crate) use context::Context;
 pub use dead::DeadLettersView;
 pub(crate) use dead::{DeadLetters, DeadRun};
@@ -66,6 +67,7 @@ pub(crate) use origin::Origin;
 pub use peek::{Peek, PeekStates, Peeked, PeekedState};
 pub(crate) use returns::{Ending, ready};
 pub(crate) use routing::{Reached, Route, Routing, STEPS_PER_LEASE};
+pub use sparse::SparseSearch;
 pub(crate) use stretches::{NumberedRuns, Stretch, union, without};
 pub(crate) use subscription::{Lease, Ready, Subscription, Taken};
 pub(crate) use times::Times;
@@ -98,6 +100,9 @@ pub struct Shard {
     pub(crate) subscription_names: BTreeMap<SubscriptionName, SubscriptionId>,
     pub(crate) last_subscription: u64,
     pub(crate) last_binding: u64,
+    /// First position of a new subscription. It is higher than all positions of deleted subscriptions, so that a late ack for
+    /// one of those cannot match a message of a new subscription with the same name.
+    pub(crate) first_position: u64,
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
     pub(crate) closing: Closing,
     /// Which one of its namespace's shards it is.

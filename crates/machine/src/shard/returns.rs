@@ -2,7 +2,7 @@
 
 use super::delayed::Delayed;
 use super::due::first_due;
-use super::{Context, Lease, Ready, Shard};
+use super::{Context, Holding, Lease, Ready, Shard};
 use crate::provenance::DeathReason;
 use quorate_types::SubscriptionId;
 use quorate_types::probe;
@@ -11,8 +11,10 @@ use std::time::Duration;
 /// How a lease ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// The message failed: it waits as its subscription says.
+    /// The consumer nacked the message, which waits for the subscription's backoff.
     Failed,
+    /// The lease expired. The message waits for the subscription's backoff.
+    TimedOut,
     /// It failed, and the consumer says how long it waits.
     Postponed(Duration),
     /// The consumer is gone. The message did not fail and is ready at once.
@@ -22,8 +24,9 @@ pub(crate) enum Ending {
 }
 
 impl Shard {
-    /// The messages of an ended lease return to their positions; the first `sent` of them had an attempt. Those that had
-    /// their last one leave the subscription.
+    /// Returns the messages of an ended lease to their positions. The attempt counts for the first `sent` of them.
+    ///
+    /// After its last attempt a message is given up, but only if it caused the failure. Otherwise it is delivered once more, alone.
     pub(crate) fn give_back(
         &mut self,
         (id, position): (SubscriptionId, u64),
@@ -37,20 +40,26 @@ impl Shard {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         // What is left of a deleted topic, or was held when the subscription was moved, is taken out wherever it is.
         let doomed = subscription.purge_leases || self.doomed.contains(&lease.topic);
-        let was_last = subscription.config.is_last(lease.attempt);
-        let is_last = was_last && !doomed && ending != Ending::Overtaken;
+        let caused_failure = match ending {
+            Ending::Failed | Ending::Postponed(_) => true,
+            Ending::TimedOut | Ending::Gone => {
+                self.consumers.get(&lease.consumer).is_some_and(|c| c.holding != Holding::Several)
+            }
+            Ending::Overtaken => false,
+        };
+        let is_last = subscription.config.is_last(lease.attempt) && caused_failure && !doomed;
+        if subscription.config.kind.has_sticky_keys() && (sent == 0 || !is_last) {
+            subscription.keys.came_back(lease.label.key, position);
+        }
         if sent > 0 && !is_last {
             subscription.ledger.redelivered += sent;
             let uncounted = u32::from(probe::planted("an attempt is not counted"));
             let run = ready(&failed, lease.attempt.saturating_sub(uncounted));
             let delay = match ending {
-                Ending::Failed => subscription.config.backoff.after(lease.attempt),
+                Ending::Failed | Ending::TimedOut => subscription.config.backoff.after(lease.attempt),
                 Ending::Postponed(delay) => delay,
                 Ending::Gone | Ending::Overtaken => Duration::ZERO,
             };
-            if subscription.config.kind.has_sticky_keys() {
-                subscription.keys.came_back(lease.label.key, position);
-            }
             if delay.is_zero() {
                 subscription.put_ready(position, run, ctx);
             } else {

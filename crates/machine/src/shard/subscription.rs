@@ -103,6 +103,9 @@ pub(crate) struct Subscription {
     pub(crate) delayed: BTreeMap<u64, Delayed>,
     /// Of `delayed`. Derived.
     pub(crate) delays: BTreeSet<(Millis, u64)>,
+    /// Priority and position of the failed messages in `delayed`, if only one consumer is active at a time. They hold back
+    /// all later messages. Derived.
+    pub(crate) backing_off: BTreeSet<(Reverse<u8>, u64)>,
     /// Those of `delayed` that were never sent, which are scheduled: topic, first offset and first position. Derived.
     pub(crate) scheduled: BTreeSet<(TopicId, u64, u64)>,
     /// What it has given up and keeps. Not part of the queue.
@@ -145,6 +148,7 @@ impl Subscription {
             deadlines: BTreeSet::new(),
             delayed: BTreeMap::new(),
             delays: BTreeSet::new(),
+            backing_off: BTreeSet::new(),
             scheduled: BTreeSet::new(),
             dead: DeadLetters::default(),
             consumers: BTreeSet::new(),
@@ -267,12 +271,19 @@ impl Subscription {
         Some(run)
     }
 
-    /// Where the run begins that is granted next, whoever gets it.
+    /// Position of the run that is granted next. `None` if no message is ready, or if an earlier message holds it back.
     pub(super) fn front(&self) -> Option<u64> {
-        match self.config.priorities {
-            true => self.by_priority.first().map(|(_, position)| *position),
-            false => self.ready.keys().next().copied(),
-        }
+        let front = match self.config.priorities {
+            true => *self.by_priority.first()?,
+            false => (Reverse(0), *self.ready.keys().next()?),
+        };
+        self.backing_off.first().is_none_or(|waiting| front < *waiting).then_some(front.1)
+    }
+
+    /// Whether the ready messages at `position` have no attempts left, so that each must be delivered alone.
+    pub(super) fn must_isolate(&self, position: u64) -> bool {
+        let is_exhausted = |max| self.ready.get(&position).is_some_and(|run| run.attempts >= max);
+        self.config.max_attempts.is_some_and(is_exhausted)
     }
 
     /// Takes the first `count` messages of the run at `position` out of the queue.
@@ -396,15 +407,14 @@ impl Subscription {
 
     /// What begins at `position`.
     pub(super) fn run_at(&self, position: u64) -> Option<Run> {
-        let run = |r: &Ready| Run { topic: r.topic, offset: r.offset, count: r.count, is_leased: false };
-        let ready = || self.ready.get(&position).map(run);
-        let delayed = || self.delayed.get(&position).map(|delayed| run(&delayed.run));
+        let ready = || self.ready.get(&position).map(Run::from);
+        let delayed = || self.delayed.get(&position).map(|delayed| Run::from(&delayed.run));
         let lease = |l: &Lease| Run { topic: l.topic, offset: l.offset, count: l.count, is_leased: true };
         ready().or_else(|| self.leases.get(&position).map(lease)).or_else(delayed)
     }
 
     /// All that is unsettled, from the oldest on.
-    pub(super) fn runs(&self) -> impl Iterator<Item = Run> + '_ {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = Run> + '_ {
         let mut next = self.next_run(0);
         std::iter::from_fn(move || {
             let position = next?;
@@ -430,11 +440,17 @@ impl Subscription {
 
 /// Consecutive messages that are unsettled in one way.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Run {
-    pub(super) topic: TopicId,
-    pub(super) offset: u64,
-    pub(super) count: u64,
-    pub(super) is_leased: bool,
+pub(crate) struct Run {
+    pub(crate) topic: TopicId,
+    pub(crate) offset: u64,
+    pub(crate) count: u64,
+    pub(crate) is_leased: bool,
+}
+
+impl From<&Ready> for Run {
+    fn from(run: &Ready) -> Self {
+        Self { topic: run.topic, offset: run.offset, count: run.count, is_leased: false }
+    }
 }
 
 /// What [`Subscription::take_lease`] took.

@@ -209,7 +209,7 @@ impl Topic {
     }
 
     pub(crate) fn is_retained(&self) -> bool {
-        !self.is_doomed() && (self.config.retention_age.is_some() || self.config.retention_bytes.is_some())
+        !self.is_doomed() && self.config.has_retention()
     }
 
     /// Whether it keeps messages that nobody has to settle.
@@ -248,7 +248,7 @@ impl Topic {
     }
 
     /// The blocks that hold messages of `offset .. end`, from the one with `offset`.
-    fn first_block(&self, offset: u64) -> u64 {
+    pub(super) fn first_block(&self, offset: u64) -> u64 {
         let before = self.blocks.range(..=offset).next_back();
         before.filter(|(first, b)| *first + u64::from(b.count) > offset).map_or(offset, |(first, _)| *first)
     }
@@ -354,13 +354,23 @@ impl Topic {
     fn prunable(&self, now: Millis, held_from: Option<u64>) -> Option<u64> {
         let first = *self.settled.first()?;
         let block = self.blocks.get(&first)?;
-        let aged = self.config.retention_age.is_none_or(|age| block.stamp.after(age) <= now);
-        let held = !aged || self.held_by_size(block) || block.is_held(first, held_from);
+        let held = self.retains(&self.config, block, now) || block.is_held(first, held_from);
         (!held || self.is_doomed()).then_some(first)
     }
 
-    pub(super) fn held_by_size(&self, block: &Block) -> bool {
-        self.config.retention_bytes.is_some_and(|max| self.appended.saturating_sub(block.begin) <= max)
+    /// Whether a block is within the retention limits of `config` at `now`.
+    pub(crate) fn retains(&self, config: &TopicConfig, block: &Block, now: Millis) -> bool {
+        self.retention_ends(config, block).is_none_or(|end| end > now)
+    }
+
+    /// When retention stops keeping a block; 0 if it does not keep it. `None` if only further publishes end its retention.
+    fn retention_ends(&self, config: &TopicConfig, block: &Block) -> Option<Millis> {
+        let exceeds_size =
+            config.retention_bytes.is_some_and(|max| self.appended.saturating_sub(block.begin) > max);
+        if exceeds_size || !config.has_retention() {
+            return Some(Millis::new(0));
+        }
+        config.retention_age.map(|age| block.stamp.after(age))
     }
 
     /// When [`Self::prune`] has work, which may have passed; 0 for at once. A block that is held by size is let go by a
@@ -369,11 +379,10 @@ impl Topic {
     pub(crate) fn prune_due(&self) -> Option<Millis> {
         let first = *self.settled.first()?;
         let block = self.blocks.get(&first)?;
-        match self.config.retention_age {
-            _ if self.is_doomed() => Some(Millis::new(0)),
-            _ if self.held_by_size(block) || block.is_held(first, self.held_from()) => None,
-            age => Some(age.map_or(Millis::new(0), |age| block.stamp.after(age))),
+        if self.is_doomed() {
+            return Some(Millis::new(0));
         }
+        self.retention_ends(&self.config, block).filter(|_| !block.is_held(first, self.held_from()))
     }
 
     pub(super) fn remove(&mut self, first: u64, ctx: &mut Context<'_>) {

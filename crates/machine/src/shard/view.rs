@@ -309,6 +309,13 @@ impl Shard {
         leases.filter_map(part).collect()
     }
 
+    /// The lease timeout of a consumer's subscription. `None` if the consumer is not attached.
+    #[must_use]
+    pub fn lease_timeout(&self, consumer: ConsumerId) -> Option<std::time::Duration> {
+        let subscription = self.subscriptions.get(&self.consumers.get(&consumer)?.subscription)?;
+        Some(subscription.config.lease_timeout)
+    }
+
     fn view_topic(&self, topic: &Topic, dead_letters: u64) -> TopicView {
         let selectors = topic.bindings.iter().flat_map(|(id, all)| all.keys().map(move |s| (id, s)));
         let binding = |(id, selector): (&SubscriptionId, &Selector)| {

@@ -59,6 +59,8 @@ pub struct Config {
     pub connections_max: usize,
     /// A leader compacts topics by key when that frees so many bytes of the log. Default 1 MiB: less is not worth an entry.
     pub compaction_bytes_min: u64,
+    /// Time between a leader's searches for log entries that only a few unsettled messages or dead letters keep. Default 30 s.
+    pub compaction_interval: Duration,
     /// What is told of single messages.
     pub trace: TraceConfig,
     /// Raft timing and log keeping.
@@ -172,6 +174,7 @@ impl Default for Config {
             memory_bytes_max: 0,
             connections_max: 10_000,
             compaction_bytes_min: 1 << 20,
+            compaction_interval: Duration::from_secs(30),
             trace: TraceConfig::default(),
             consensus: ConsensusOptions::default(),
             storage: StorageOptions::default(),

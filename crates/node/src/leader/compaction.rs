@@ -111,7 +111,7 @@ impl BlockWork for Compaction {
 }
 
 /// The messages that one proposal writes again.
-struct Copies {
+pub(super) struct Copies {
     blocks: Vec<CompactedBlock>,
     /// The encoded messages of all blocks.
     fragments: BytesMut,
@@ -120,19 +120,19 @@ struct Copies {
 }
 
 impl Copies {
-    fn new(messages: Arc<dyn Messages>) -> Self {
+    pub(super) fn new(messages: Arc<dyn Messages>) -> Self {
         Self { blocks: Vec::new(), fragments: BytesMut::new(), runs: 0, reader: BlockReader::new(messages) }
     }
 
-    fn is_full(&self, next: &LooseBlock) -> bool {
+    pub(super) fn is_full(&self, next: &LooseBlock) -> bool {
         let bytes = self.fragments.len() as u64 + next.bytes;
         let over = bytes > STEP_BYTES_MAX || self.runs + next.slices.len() > STEP_RUNS_MAX;
         over && !self.blocks.is_empty()
     }
 
     /// Reads the needed messages of a block. Skips a block that was deleted in the meantime.
-    async fn add(&mut self, loose: LooseBlock) -> Result<(), Refusal> {
-        let LooseBlock { topic, first, index, slices, .. } = loose;
+    pub(super) async fn add(&mut self, loose: LooseBlock) -> Result<(), Refusal> {
+        let LooseBlock { topic, first, index, unsettled, slices, .. } = loose;
         let (mut runs, begin) = (Vec::with_capacity(slices.len()), self.fragments.len());
         for mut slice in slices {
             if probe::planted("compaction copies another message") {
@@ -147,13 +147,13 @@ impl Copies {
             let fragment_bytes = u32::try_from(self.fragments.len() - before).unwrap_or(u32::MAX);
             runs.push(KeptRun { offset: slice.offset, count: slice.count, fragment_bytes });
         }
-        self.runs += runs.len();
-        self.blocks.push(CompactedBlock { topic, first, index, runs });
+        self.runs += runs.len() + unsettled.len();
+        self.blocks.push(CompactedBlock { topic, first, index, runs, unsettled });
         Ok(())
     }
 
     /// `None` if there is nothing to copy.
-    fn into_proposal(self) -> Option<Proposal> {
+    pub(super) fn into_proposal(self) -> Option<Proposal> {
         let op = (!self.blocks.is_empty()).then_some(Op::Compact { blocks: self.blocks })?;
         Some(Proposal { op, fragment: self.fragments.freeze().into() })
     }
@@ -186,7 +186,7 @@ mod tests {
     }
 
     fn loose(slices: Vec<BlockSlice>, bytes: u64) -> LooseBlock {
-        LooseBlock { topic: TopicId::new(1), first: 10, index: 4, slices, bytes }
+        LooseBlock { topic: TopicId::new(1), first: 10, index: 4, unsettled: Vec::new(), slices, bytes }
     }
 
     #[tokio::test]

@@ -10,6 +10,7 @@ mod machine_version;
 mod membership;
 mod merging;
 mod placement;
+mod sparse_compaction;
 mod tasks;
 
 pub(crate) use balancing::Balancer;

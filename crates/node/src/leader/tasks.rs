@@ -5,6 +5,7 @@ use super::block_work::{self, Term};
 use super::compaction::Compaction;
 use super::merging::Merging;
 use super::placement::SessionsWithoutReplica;
+use super::sparse_compaction::SparseCompaction;
 use super::{Balancer, GroupMover, Handover, machine_version, membership};
 use crate::cluster::leader_clock::{LeaderClock, SKEW_MAX};
 use crate::data::delivery::Messages;
@@ -44,6 +45,8 @@ pub(crate) struct LeaderOptions {
     pub(crate) first_nodes: Vec<NodeRecord>,
     /// [`crate::Config::compaction_bytes_min`].
     pub(crate) compaction_bytes_min: u64,
+    /// [`crate::Config::compaction_interval`].
+    pub(crate) compaction_interval: Duration,
     /// [`quorate_consensus::ConsensusOptions::gather_entries_min`].
     pub(crate) merge_entries_min: u64,
 }
@@ -67,6 +70,12 @@ impl LeaderTasks {
             let backfill = Backfill::new(&group, Arc::clone(&messages));
             let (clock, bytes_min) = (self.leader_clock.clone(), self.options.compaction_bytes_min);
             let compaction = Compaction::new(&group, Arc::clone(&messages), clock, bytes_min);
+            let sparse = SparseCompaction::new(
+                &group,
+                Arc::clone(&messages),
+                self.options.compaction_interval,
+                bytes_min,
+            );
             let merging = Merging::new(&group, messages, self.options.merge_entries_min);
             // Only `lead` returns, when the term ends. That drops the others.
             tokio::select! {
@@ -75,6 +84,7 @@ impl LeaderTasks {
                 () = self.hand_over_when_short(&term.group) => {}
                 () = block_work::run(backfill, &self.gateway, &term) => {}
                 () = block_work::run(compaction, &self.gateway, &term) => {}
+                () = block_work::run(sparse, &self.gateway, &term) => {}
                 () = block_work::run(merging, &self.gateway, &term) => {}
             }
         }

@@ -299,6 +299,7 @@ impl Startup {
             options: LeaderOptions {
                 first_nodes: self.identity.first.clone(),
                 compaction_bytes_min: self.config.compaction_bytes_min,
+                compaction_interval: self.config.compaction_interval,
                 merge_entries_min: self.config.consensus.gather_entries_min,
             },
             stop: self.stop.clone(),

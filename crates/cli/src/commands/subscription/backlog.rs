@@ -16,22 +16,13 @@ pub(super) enum WhenFull {
 }
 
 impl WhenFull {
-    fn message(self) -> v1::WhenFull {
+    pub(super) fn message(self) -> v1::WhenFull {
         match self {
             Self::RejectPublish => v1::WhenFull::RejectPublish,
             Self::DropOldest => v1::WhenFull::DropOldest,
             Self::DeadLetterOldest => v1::WhenFull::DeadLetterOldest,
         }
     }
-}
-
-/// What is asked for; nothing if nothing is. That something gives way and no limit is for the node to refuse.
-pub(super) fn limit(
-    (messages_max, bytes_max): (Option<u64>, Option<u64>),
-    when_full: WhenFull,
-) -> Option<v1::BacklogLimit> {
-    let asked = messages_max.is_some() || bytes_max.is_some() || when_full != WhenFull::RejectPublish;
-    asked.then(|| v1::BacklogLimit { messages_max, bytes_max, when_full: when_full.message().into() })
 }
 
 /// Units of bytes, in powers of 1,000 and of 1,024.
@@ -48,7 +39,7 @@ const UNITS: [(&str, u64); 9] = [
 ];
 
 /// Reads a number of bytes, at least one: `500`, `10kB`, `1GiB`.
-pub(super) fn size(text: &str) -> Result<u64, String> {
+pub(in crate::commands) fn size(text: &str) -> Result<u64, String> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
     let found = UNITS.iter().find(|(name, _)| unit.trim().eq_ignore_ascii_case(name));
@@ -86,15 +77,17 @@ mod tests {
 
     #[test]
     fn a_limit_is_shown_as_it_is_typed() {
-        assert_eq!(limit((None, None), WhenFull::RejectPublish), None);
-        let both = limit((Some(10), Some(size("2kB").unwrap())), WhenFull::DropOldest).unwrap();
+        let limit = |(messages_max, bytes_max), when_full: WhenFull| v1::BacklogLimit {
+            messages_max,
+            bytes_max,
+            when_full: when_full.message().into(),
+        };
+        let both = limit((Some(10), Some(size("2kB").unwrap())), WhenFull::DropOldest);
         assert_eq!(show(Some(&both), Some(7)), "10 messages and 7 of 2000 bytes, then drop-oldest");
-        let one = limit((Some(10), None), WhenFull::RejectPublish).unwrap();
+        let one = limit((Some(10), None), WhenFull::RejectPublish);
         assert_eq!(show(Some(&one), None), "10 messages, then reject-publish");
         assert_eq!(show(None, None), "no limit");
         assert_eq!(document(Some(&both))["when_full"], "drop-oldest");
-        // No limit, but something that gives way: the node says what is missing.
-        assert!(limit((None, None), WhenFull::DeadLetterOldest).is_some());
         let read = ["500", "10 kB", "1gib", "0", "1.5GB", "many", "99999999TB"].map(|text| size(text).ok());
         assert_eq!(read, [Some(500), Some(10_000), Some(1 << 30), None, None, None, None]);
     }

@@ -7,7 +7,7 @@ use super::{
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, Applied, Batch, CommitSettle, Effect, Ended, Envelope, Machine, MessageOptions, Op, Origin,
-    Publish, Reply, SettleResult, Settlement, Shard, Start, SubscriptionConfig, SubscriptionView,
+    Publish, Reply, SettleResult, Settlement, Shard, Start, SubscriptionView,
     TopicConfig, TopicView, Verdict,
 };
 use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId};
@@ -204,7 +204,7 @@ impl Driver {
 
     /// A subscription with one binding.
     pub fn bound(&mut self, session: SessionId, subscription: &str, topic_name: &str, filter: &str) {
-        self.done(session, create_subscription(subscription, SubscriptionConfig::default()));
+        self.done(session, create_subscription(subscription, super::without_backoff()));
         self.done(session, bind(topic_name, subscription, filter));
     }
 
@@ -247,7 +247,7 @@ impl Driver {
 
     /// A new subscription that begins with what a topic keeps from that offset on.
     pub fn subscribe_late(&mut self, session: SessionId, topic: &str, name: &str, from: u64) {
-        self.done(session, create_subscription(name, SubscriptionConfig::default()));
+        self.done(session, create_subscription(name, super::without_backoff()));
         self.done(session, bind_from(topic, name, &["#"], Start::Offset(from)));
     }
 

@@ -9,9 +9,10 @@ pub use driver::{Driver, Step};
 use bytes::{Bytes, BytesMut};
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, BlockSlice, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, Effect, Envelope,
-    GatheredBlock, KeptRun, LeaseRun, LooseBlock, Match, MessageOptions, NodeRecord, Op, Origin, Publish,
-    PublishRun, Publishes, Reply, Scan, ScatteredBlocks, Start, SubscriptionConfig, TopicConfig,
+Backoff,    Answer, BlockSlice, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, Effect,
+    Envelope, GatheredBlock, KeptRun, LeaseRun, LooseBlock, Match, MessageOptions, NodeRecord, Op, Origin,
+    Publish, PublishRun, Publishes, Reply, Scan, ScatteredBlocks, SparseSearch, Start, SubscriptionConfig,
+    SubscriptionSetting, TopicConfig, TopicSetting,
 };
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
@@ -78,6 +79,45 @@ pub fn create_topic(name: &str, config: TopicConfig) -> Op {
     Op::CreateTopic { topic: topic(name), config }
 }
 
+/// All settings that can be changed.
+pub fn topic_settings(config: TopicConfig) -> Vec<TopicSetting> {
+    vec![
+        TopicSetting::RetentionAge(config.retention_age),
+        TopicSetting::RetentionBytes(config.retention_bytes),
+        TopicSetting::Ttl(config.ttl),
+        TopicSetting::AlternateTopic(config.alternate_topic),
+        TopicSetting::Compacted(config.compacted),
+        TopicSetting::MessageIdWindow(config.message_id_window),
+    ]
+}
+
+/// All settings that can be changed.
+pub fn subscription_settings(config: SubscriptionConfig) -> Vec<SubscriptionSetting> {
+    vec![
+        SubscriptionSetting::LeaseTimeout(config.lease_timeout),
+        SubscriptionSetting::MaxAttempts(config.max_attempts),
+        SubscriptionSetting::Backoff(config.backoff),
+        SubscriptionSetting::DeadLetterTopic(config.dead_letter_topic),
+        SubscriptionSetting::DeadLetterExpired(config.dead_letter_expired),
+        SubscriptionSetting::DeadLetterAge(config.dead_letters.age),
+        SubscriptionSetting::DeadLetterMessagesMax(config.dead_letters.messages_max),
+        SubscriptionSetting::DeadLetterBytesMax(config.dead_letters.bytes_max),
+        SubscriptionSetting::BacklogMessagesMax(config.backlog.messages_max),
+        SubscriptionSetting::BacklogBytesMax(config.backlog.bytes_max),
+        SubscriptionSetting::WhenFull(config.backlog.when_full),
+    ]
+}
+
+/// Replaces all settings, even if that deletes messages.
+pub fn configure_topic(topic: TopicName, config: TopicConfig) -> Op {
+    Op::ConfigureTopic { topic, settings: topic_settings(config), mode: ConfigureMode::AllowDeletion }
+}
+
+/// The default settings, except that a failed message is ready again at once.
+pub fn without_backoff() -> SubscriptionConfig {
+SubscriptionConfig { backoff: Backoff::None, ..SubscriptionConfig::default() }
+}
+
 pub fn create_subscription(name: &str, config: SubscriptionConfig) -> Op {
     Op::CreateSubscription { subscription: sub(name), config, create_topic: false }
 }
@@ -137,10 +177,20 @@ pub fn found<'a>(
 pub fn compacted(driver: &Driver) -> Option<Step> {
     let stale = driver.state().stale_blocks(64, Millis::new(driver.time));
     let loose = || driver.state().loose_blocks(None, 64, driver.machine.now()).0;
-    let loose = if stale.is_empty() { loose() } else { stale };
+    copied(driver, if stale.is_empty() { loose() } else { stale })
+}
+
+/// The leader's proposal after a search for sparse entries; `None` if there are none.
+pub fn compacted_sparse(driver: &Driver) -> Option<Step> {
+    let now = driver.machine.now();
+    let mut search = SparseSearch::new(now, 1);
+    copied(driver, std::iter::from_fn(|| search.step(driver.state(), 2, now)).flatten().collect())
+}
+
+fn copied(driver: &Driver, loose: Vec<LooseBlock>) -> Option<Step> {
     let mut fragments = BytesMut::new();
     let mut blocks = Vec::new();
-    for LooseBlock { topic, first, index, slices, .. } in loose {
+    for LooseBlock { topic, first, index, unsettled, slices, .. } in loose {
         let (_, batch) = &driver.log[usize::try_from(index).unwrap()];
         let mut run = |slice: &BlockSlice| {
             assert_eq!(slice.index, index);
@@ -151,7 +201,7 @@ pub fn compacted(driver: &Driver) -> Option<Step> {
             KeptRun { offset: slice.offset, count: slice.count, fragment_bytes }
         };
         let runs = slices.iter().map(&mut run).collect();
-        blocks.push(CompactedBlock { topic, first, index, runs });
+        blocks.push(CompactedBlock { topic, first, index, runs, unsettled });
     }
     let envelope = Envelope { origin: Origin::Leader, op: Op::Compact { blocks } };
     (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })

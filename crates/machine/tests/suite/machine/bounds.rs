@@ -22,7 +22,7 @@ fn plain() -> (Driver, SessionId) {
     driver.topic(session, "t");
     let config = SubscriptionConfig {
         lease_timeout: Duration::from_millis(LEASE_MS),
-        ..SubscriptionConfig::default()
+        ..common::without_backoff()
     };
     driver.done(session, common::create_subscription("s", config));
     driver.done(session, bind("t", "s", "a"));

@@ -326,10 +326,10 @@ fn keys_are_forgotten_in_bounded_steps_when_a_topic_is_compacted_no_more() {
         writer.write(first * 10..first * 10 + 10).unwrap();
     }
     let Writer { mut driver, session, .. } = writer;
-    driver.done(session, Op::ConfigureTopic { topic: topic("t"), config: TopicConfig::default() });
+    driver.done(session, common::configure_topic(topic("t"), TopicConfig::default()));
     driver.check();
     assert_eq!(driver.topic_view("t").keys, 90);
-    driver.done(session, Op::ConfigureTopic { topic: topic("t"), config: keeps(None) });
+    driver.done(session, common::configure_topic(topic("t"), keeps(None)));
     driver.pass(0);
     assert_eq!(driver.topic_view("t").keys, 90, "what it still knew stays when it is compacted again");
     driver.done(session, Op::DeleteTopic { topic: topic("t") });

@@ -111,7 +111,7 @@ proptest! {
                     }
                 }
                 Act::Configure(compacted) => {
-                    driver.done(session, Op::ConfigureTopic { topic: topic("t"), config: config(compacted, age) });
+                    driver.done(session, common::configure_topic(topic("t"), config(compacted, age)));
                 }
                 Act::Around(event) => happen(&mut driver, consumer, &event),
             }

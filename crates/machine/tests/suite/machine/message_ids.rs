@@ -73,8 +73,8 @@ fn ids_are_forgotten_in_bounded_steps_and_are_unknown_before_that() {
     let reloaded = driver.reloaded();
     assert_eq!((reloaded.image(), reloaded.next_due()), (driver.machine.image(), driver.machine.next_due()));
     // Nothing is known of a topic without a window, nor of one that is deleted, however much is left to forget.
-    driver.done(session, Op::ConfigureTopic { topic: topic("t"), config: TopicConfig::default() });
-    driver.done(session, Op::ConfigureTopic { topic: topic("t"), config: remembers(1_000_000) });
+    driver.done(session, common::configure_topic(topic("t"), TopicConfig::default()));
+    driver.done(session, common::configure_topic(topic("t"), remembers(1_000_000)));
     assert!(remembered(&driver) > 10);
     assert!(is_new(&publish(&mut driver, session, 95)));
     driver.done(session, Op::DeleteTopic { topic: topic("t") });

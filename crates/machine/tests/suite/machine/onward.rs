@@ -35,7 +35,7 @@ fn messages_reach_as_many_topics_as_the_limit_says_and_none_can_be_bound_behind_
     let refused = driver.run(session, bind_topic(last, beyond, &["#"])).0;
     assert_eq!(reason(&refused), Some(Reason::LimitReached));
     let config = otherwise(beyond);
-    let refused = driver.run(session, Op::ConfigureTopic { topic: topic(last), config }).0;
+    let refused = driver.run(session, crate::common::configure_topic(topic(last), config)).0;
     assert_eq!(reason(&refused), Some(Reason::LimitReached));
     let refused = driver.run(session, bind_topic(beyond, &names[0], &["#"])).0;
     assert_eq!(reason(&refused), Some(Reason::LimitReached), "nor before them");

@@ -125,6 +125,7 @@ pub(crate) fn act() -> impl Strategy<Value = Act> {
             2 => Just(Verdict::Reject),
             2 => delay.prop_map(|delay_ms| Verdict::NackAfter { delay_ms }),
             1 => Just(Verdict::Extend),
+            1 => Just(Verdict::Release),
         ]
     };
     let beyond = prop_oneof![3 => Just(0u64), 1 => 1u64..6];

@@ -79,7 +79,7 @@ impl Pair {
             let own = self.driver.ended.iter().filter(|ended| ended.subscription == queue.id);
             let each = own.flat_map(|e| (0..e.count).map(move |i| (e.topic, e.offset + i, place(e.outcome))));
             let mut told: Vec<_> = each.collect();
-            let gone = |m: &&Message| !m.place.is_here() && m.place != Place::Redriven;
+            let gone = |m: &&Message| !m.place.is_here() && m.place != Place::Vacant;
             let settled = queue.messages.iter().filter(gone);
             let mut expected: Vec<_> = settled.map(|m| (m.topic, m.offset, m.place)).collect();
             let order =
@@ -180,7 +180,7 @@ impl Pair {
                     ledger.purged,
                 ],
                 [
-                    count(&|p| *p != Place::Redriven),
+                    count(&|p| *p != Place::Vacant),
                     count(&|p| matches!(p, Place::Ready { .. })),
                     count(&|p| matches!(p, Place::Leased { .. })),
                     count(&|p| matches!(p, Place::Delayed { .. })),

@@ -109,7 +109,7 @@ impl Model {
                 }
                 messages += 1;
                 let queue = self.queue(name)?;
-                queue.messages[position].place = Place::Redriven;
+                queue.messages[position].place = Place::Vacant;
                 queue.messages.push(Message { place: Place::Ready { attempts: 0 }, expires: 0, ..message });
             }
         }

@@ -7,6 +7,7 @@ mod act;
 mod backlog;
 mod compare;
 mod dead;
+mod grants;
 mod message_ids;
 mod onward;
 mod pair;

@@ -120,7 +120,9 @@ impl Pair {
                 self.compare(&effects);
             }
             Act::Compact => {
-                let Some(step) = common::compacted(&self.driver) else { return };
+                // Only these stories have no limits in bytes, for which the model needs messages of equal weight.
+                let sparse = || common::compacted_sparse(&self.driver).filter(|_| is_compacted(0, self.kind));
+                let Some(step) = common::compacted(&self.driver).or_else(sparse) else { return };
                 self.lead(&step);
             }
             Act::Gather(parts_min) => {
@@ -190,7 +192,7 @@ impl Pair {
             Act::Configure(t, to) => {
                 // A topic that was made for dead letters keeps the settings that it was made with.
                 let t = if self.model.made.contains(TOPICS[t % 4]) { 2 } else { *t };
-                Op::ConfigureTopic { topic: topic(TOPICS[t % 4]), config: topic_config(t, *to, self.kind) }
+                common::configure_topic(topic(TOPICS[t % 4]), topic_config(t, *to, self.kind))
             }
             Act::BindTopic(from, to, f) => Op::BindTopic {
                 from: topic(TOPICS[2 + from % 2]),

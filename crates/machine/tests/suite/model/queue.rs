@@ -29,8 +29,8 @@ pub(crate) enum Place {
         reason: DeathReason,
         died: u64,
     },
-    /// It was a dead letter, and has another position now.
-    Redriven,
+    /// No message has this position: it was redriven, or a deleted subscription used the position.
+    Vacant,
     Acked,
     Expired,
     DeadLettered,
@@ -63,6 +63,18 @@ pub(crate) struct Message {
     pub(crate) expires: u64,
 }
 
+impl Message {
+    pub(crate) fn vacant() -> Self {
+        Self {
+            topic: TopicId::new(0),
+            offset: 0,
+            place: Place::Vacant,
+            options: MessageOptions::default(),
+            expires: 0,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queue {
     pub(crate) name: &'static str,
@@ -87,6 +99,14 @@ impl Queue {
     pub(crate) fn rank(&self, at: usize) -> (Reverse<u8>, u64) {
         let priority = if self.config.priorities { self.messages[at].options.priority } else { 0 };
         (Reverse(priority), at as u64)
+    }
+
+    /// Whether an earlier message waits for its backoff, in a subscription with one active consumer.
+    pub(crate) fn is_held_back(&self, at: usize) -> bool {
+        let waits =
+            |other: &usize| matches!(self.messages[*other].place, Place::Delayed { attempts: 1.., .. });
+        self.config.kind.has_one_active()
+            && (0..self.messages.len()).filter(waits).any(|other| self.rank(other) < self.rank(at))
     }
 
     pub(crate) fn looks_at_options(&self) -> bool {

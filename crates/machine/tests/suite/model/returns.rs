@@ -7,7 +7,7 @@ use quorate_machine::{
     Backoff, DeathReason, MessageOptions, SettleResult, Settlement, SubscriptionConfig, SubscriptionKind,
     Verdict,
 };
-use quorate_types::{ConsumerId, TopicId};
+use quorate_types::{ConsumerId, Reason, TopicId};
 use std::collections::BTreeSet;
 
 /// What a message that came from another topic must say of itself.
@@ -45,7 +45,34 @@ pub(crate) fn longest_backoff(config: &SubscriptionConfig) -> u64 {
     backoff(config, 1_000)
 }
 
+/// Whether a verdict is refused after an earlier message with the same key has returned.
+pub(crate) fn completes(verdict: Verdict) -> bool {
+    matches!(verdict, Verdict::Ack | Verdict::Reject | Verdict::Extend)
+}
+
 impl Model {
+    /// Refuses a commit that completes a message after it has returned an earlier one with the same key.
+    pub(crate) fn check_key_order(
+        &self,
+        parts: &[(&'static str, ConsumerId, &Settlement)],
+    ) -> Result<(), Reason> {
+        let mut returned = Vec::new();
+        for (name, _, s) in parts {
+            let Queue { config, messages, .. } = &self.queues[name];
+            let dies =
+                s.verdict != Verdict::Release && config.max_attempts.is_some_and(|max| s.attempt >= max);
+            for position in (s.first..=s.last).filter(|_| config.kind == SubscriptionKind::KeyShared) {
+                let key = messages[usize::try_from(position).unwrap()].options.key;
+                if !completes(s.verdict) {
+                    returned.extend((key.is_some() && !dies).then_some(((name, key), position)));
+                } else if returned.iter().any(|(of, earlier)| *of == (name, key) && *earlier < position) {
+                    return Err(Reason::StaleLease);
+                }
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn settle(&mut self, queue: &'static str, id: ConsumerId, s: &Settlement) -> SettleResult {
         let mut settled = 0;
         for position in 0..self.queues[queue].messages.len() {
@@ -65,6 +92,7 @@ impl Model {
                 Verdict::NackAfter { delay_ms } => {
                     self.fail(queue, position, s.attempt, u64::from(delay_ms));
                 }
+                Verdict::Release => self.requeue(queue, position, s.attempt - 1, 0),
                 Verdict::Extend => {
                     let timeout = u64::try_from(self.queues[queue].config.lease_timeout.as_millis()).unwrap();
                     let Place::Leased { consumer, attempt, nth, .. } = place else { continue };
@@ -85,7 +113,8 @@ impl Model {
             let place = self.queues[holder.queue].messages[position].place;
             match place {
                 Place::Leased { consumer: by, attempt, nth, .. } if by == consumer && nth < written => {
-                    self.fail(holder.queue, position, attempt, 0);
+                    let end = if holder.held_several { Self::requeue } else { Self::fail };
+                    end(self, holder.queue, position, attempt, 0);
                 }
                 Place::Leased { consumer: by, attempt, .. } if by == consumer => {
                     self.put(holder.queue, position, Place::Ready { attempts: attempt - 1 });
@@ -136,7 +165,11 @@ impl Model {
                 .collect();
             for (_, position, attempt) in over {
                 let delay = backoff(&self.queues[name].config, attempt);
-                self.fail(name, position, attempt, delay);
+                let Place::Leased { consumer, .. } = self.queues[name].messages[position].place else {
+                    continue;
+                };
+                let end = if self.holders[&consumer].held_several { Self::requeue } else { Self::fail };
+                end(self, name, position, attempt, delay);
             }
             for (position, attempts) in ready {
                 self.put(name, position, Place::Ready { attempts });
@@ -148,6 +181,11 @@ impl Model {
 
     /// What every entry ends with: what is later in a key than something that came back follows, and what is over or too much goes.
     pub(crate) fn finish(&mut self) {
+        self.take_back_overtaken();
+        self.give_way();
+    }
+
+    pub(crate) fn take_back_overtaken(&mut self) {
         for (queue, position) in std::mem::take(&mut self.returned) {
             let messages = &mut self.queues.get_mut(queue).unwrap().messages;
             let key = messages[position].options.key;
@@ -157,7 +195,6 @@ impl Model {
                 }
             }
         }
-        self.give_way();
     }
 
     pub(crate) fn expire(&mut self, queue: &'static str) {
@@ -180,6 +217,10 @@ impl Model {
         if self.queues[queue].config.max_attempts.is_some_and(|max| attempts >= max) {
             return self.give_up(queue, position, attempts, DeathReason::MaxAttempts);
         }
+        self.requeue(queue, position, attempts, delay);
+    }
+
+    fn requeue(&mut self, queue: &'static str, position: usize, attempts: u32, delay: u64) {
         let state = &self.queues[queue];
         if state.config.kind == SubscriptionKind::KeyShared && state.messages[position].options.key.is_some()
         {

@@ -6,11 +6,11 @@ use crate::model::message_ids::Ids;
 use crate::model::onward::Stored;
 use crate::model::pair::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::producers::Producers;
-use crate::model::queue::{Message, Place, Queue, check_key, is_held, may_have};
-use crate::model::returns::Letter;
+use crate::model::queue::{Message, Place, Queue, is_held};
+use crate::model::returns::{Letter, completes};
 use quorate_machine::{
-    Answer, Appended, Backoff, Commit, ConsumerIdentity, LeaseRun, Op, Reply, RunView, Settlement, Start,
-    SubscriptionConfig, SubscriptionKind, Verdict, WhenFull,
+    Answer, Appended, Backoff, Commit, ConsumerIdentity, Deletion, Op, Reply, RunView, Settlement, Start,
+    SubscriptionConfig, SubscriptionKind, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, LogId, Reason, Refusal, Selector, SessionId, SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +20,8 @@ pub(crate) struct Holder {
     pub(crate) queue: &'static str,
     pub(crate) credit: u64,
     pub(crate) granted: u64,
+    /// Whether it has held more than one message since it last held none.
+    pub(crate) held_several: bool,
     pub(crate) identity: Option<ConsumerIdentity>,
     pub(crate) priority: i32,
     /// Its number in the order of attaching; one that comes back keeps it.
@@ -41,6 +43,8 @@ pub(crate) struct Model {
     pub(crate) onward: BTreeSet<(&'static str, &'static str, &'static str)>,
     pub(crate) alternates: BTreeMap<&'static str, &'static str>,
     pub(crate) last_subscription: u64,
+    /// Positions that deleted subscriptions have used.
+    pub(crate) used_positions: usize,
     pub(crate) queues: BTreeMap<&'static str, Queue>,
     pub(crate) holders: BTreeMap<ConsumerId, Holder>,
     pub(crate) answers: BTreeMap<SessionId, Vec<Reply>>,
@@ -84,7 +88,11 @@ impl Model {
             }
             Op::Commit(commit) => self.commit(commit),
             Op::CreateTopic { topic, config } => self.create_topic(topic, config),
-            Op::ConfigureTopic { topic, config } => self.configure_topic(topic, config),
+            Op::ConfigureTopic { topic, settings, .. } => {
+                // The stories name all settings, and never shorten a retention.
+                self.configure_topic(topic, &TopicConfig::default().with(settings))?;
+                Ok(Answer::Configured(Deletion::default()))
+            }
             Op::BindTopic { from, to, filters } => self.bind_topic(from.as_str(), to.as_str(), &filters[0]),
             Op::UnbindTopic { from, to, filter } => self.unbind_topic(from.as_str(), to.as_str(), filter),
             Op::DeleteTopic { topic } => self.delete_topic(known(&TOPICS, topic.as_str())),
@@ -94,7 +102,9 @@ impl Model {
             Op::DeleteSubscription { subscription } => {
                 let name = known(&SUBSCRIPTIONS, subscription.as_str());
                 self.holders.retain(|_, h| h.queue != name);
-                self.queues.remove(name).map(|_| Answer::Done).ok_or(Reason::SubscriptionNotFound)
+                let queue = self.queues.remove(name).ok_or(Reason::SubscriptionNotFound)?;
+                self.used_positions = self.used_positions.max(queue.messages.len());
+                Ok(Answer::Done)
             }
             Op::Bind { topic, subscription, selectors, start, .. } => {
                 self.bind(topic.as_str(), subscription.as_str(), &selectors[0], *start)
@@ -114,7 +124,7 @@ impl Model {
                 self.attach(*consumer, subscription.as_str(), (*credit, *priority), *identity)
             }
             Op::SetCredit { consumer, credit } => {
-                check_credit(*credit)?;
+                check_credit((*credit).max(1))?;
                 let holder = self.holders.get_mut(consumer).ok_or(Reason::ConsumerNotFound)?;
                 holder.credit = u64::from(*credit);
                 Ok(Answer::Done)
@@ -126,7 +136,13 @@ impl Model {
             Op::Settle { consumer, settlements } => {
                 let queue = self.holders.get(consumer).ok_or(Reason::ConsumerNotFound)?.queue;
                 check_delays(settlements.iter())?;
-                let results = settlements.iter().map(|s| self.settle(queue, *consumer, s)).collect();
+                let settle = |s: &Settlement| {
+                    if completes(s.verdict) {
+                        self.take_back_overtaken();
+                    }
+                    self.settle(queue, *consumer, s)
+                };
+                let results = settlements.iter().map(settle).collect();
                 Ok(Answer::Settled { results })
             }
             Op::Purge { subscription } => {
@@ -329,6 +345,7 @@ impl Model {
                 }
             }
         }
+        self.check_key_order(&parts)?;
         let mut ids = BTreeSet::new();
         for publish in commit.publishes.iter() {
             self.check_options(&publish)?;
@@ -397,7 +414,8 @@ impl Model {
         }
         self.last_subscription += 1;
         let id = SubscriptionId::new(self.last_subscription);
-        self.queues.insert(name, Queue { name, id, config: config.clone(), ..Queue::default() });
+        let messages = vec![Message::vacant(); self.used_positions];
+        self.queues.insert(name, Queue { name, id, messages, config: config.clone(), ..Queue::default() });
         Ok(Answer::Done)
     }
 
@@ -484,7 +502,10 @@ impl Model {
         *attached += 1;
         let place = former.first().map_or(*attached, |(_, h)| h.place);
         let credit = u64::from(credit);
-        self.holders.insert(consumer, Holder { queue, credit, granted: 0, identity, priority, place });
+        self.holders.insert(
+            consumer,
+            Holder { queue, credit, granted: 0, held_several: false, identity, priority, place },
+        );
         Ok(Answer::Done)
     }
 
@@ -493,76 +514,6 @@ impl Model {
         let of_session: Vec<ConsumerId> =
             self.holders.keys().filter(|c| c.session == session).copied().collect();
         of_session.into_iter().for_each(|c| self.detach(c, u64::MAX));
-    }
-
-    /// Takes a granted run over; says where and up to which position.
-    pub(crate) fn grant(&mut self, consumer: ConsumerId, run: &LeaseRun, until: u64) -> (&'static str, u64) {
-        let holder = self.holders.get_mut(&consumer).unwrap_or_else(|| panic!("{consumer} is not attached"));
-        assert_eq!(run.granted_before, holder.granted);
-        holder.granted += run.count;
-        let keyed = self.queues[holder.queue].config.kind == SubscriptionKind::KeyShared;
-        let messages = &mut self.queues.get_mut(holder.queue).unwrap().messages;
-        for i in 0..run.count {
-            if keyed {
-                check_key(messages, usize::try_from(run.position + i).unwrap(), consumer);
-            }
-            let message = &mut messages[usize::try_from(run.position + i).unwrap()];
-            assert_eq!((message.topic, message.offset), (run.topic, run.offset + i));
-            assert_eq!(
-                message.place,
-                Place::Ready { attempts: run.attempt - 1 },
-                "position {}",
-                run.position + i
-            );
-            let nth = run.granted_before + i;
-            message.place = Place::Leased { consumer, attempt: run.attempt, nth, until };
-        }
-        let held = messages
-            .iter()
-            .filter(|m| matches!(m.place, Place::Leased { consumer: by, .. } if by == consumer));
-        assert!(held.count() as u64 <= holder.credit, "{consumer} got more than its credit");
-        (holder.queue, run.position + run.count - 1)
-    }
-
-    /// Whether a consumer is one that ready messages go to, if it has credit.
-    pub(crate) fn may_be_granted(&self, id: ConsumerId) -> bool {
-        let holder = &self.holders[&id];
-        let others = self.holders.iter().filter(|(other, h)| h.queue == holder.queue && **other != id);
-        let before = |h: &Holder| (-h.priority, h.place) < (-holder.priority, holder.place);
-        let (mut first, mut full, mut alone) = (true, true, true);
-        for (other, h) in others {
-            let held = self.held(*other, h).len() as u64;
-            first &= !before(h);
-            full &= h.priority <= holder.priority || held >= h.credit;
-            alone &= held == 0;
-        }
-        match self.queues[holder.queue].config.kind {
-            SubscriptionKind::Shared => full,
-            SubscriptionKind::Exclusive => alone,
-            SubscriptionKind::Failover => first && alone,
-            // Whoever may have something of what is ready.
-            SubscriptionKind::KeyShared => true,
-        }
-    }
-
-    /// Whether something is ready that a consumer may have.
-    pub(crate) fn is_ready_for(&self, id: ConsumerId) -> bool {
-        let queue = &self.queues[self.holders[&id].queue];
-        let keyed = queue.config.kind == SubscriptionKind::KeyShared;
-        let ready = |m: &Message| matches!(m.place, Place::Ready { .. });
-        let mut ready = (0..queue.messages.len()).filter(|at| ready(&queue.messages[*at]));
-        ready.any(|at| !keyed || may_have(&queue.messages, at, id))
-    }
-
-    pub(crate) fn held(&self, id: ConsumerId, holder: &Holder) -> Vec<(u64, TopicId, u64, u32, u64)> {
-        let messages = (0u64..).zip(&self.queues[holder.queue].messages);
-        let held = messages.filter_map(|(position, m)| match m.place {
-            Place::Leased { consumer, attempt, nth, .. } if consumer == id => {
-                Some((position, m.topic, m.offset, attempt, nth))
-            }
-            _ => None,
-        });
-        held.collect()
     }
 }
 

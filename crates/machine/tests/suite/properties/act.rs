@@ -22,6 +22,8 @@ pub(crate) enum Act {
     DeleteTopic(usize),
     /// Which one, its lease timeout, and which other settings.
     CreateSubscription(usize, u64, usize),
+    /// Which one, which settings, and a bit for each of them that is changed.
+    ConfigureSubscription(usize, usize, u16),
     DeleteSubscription(usize),
     /// Topic, subscription, filter, and the offset to begin at.
     Bind(usize, usize, usize, Option<u64>),
@@ -32,6 +34,8 @@ pub(crate) enum Act {
     /// The leader writes anew what is worth it: now, or what it reads now, later.
     Compact,
     Look,
+    CompactSparse,
+    LookSparse,
     StaleCompact,
     /// The leader writes small blocks together, so many at least: now, or what it reads now, later.
     Gather(usize),
@@ -77,6 +81,7 @@ pub(crate) fn verdict() -> impl Strategy<Value = Verdict> {
         2 => Just(Verdict::Reject),
         1 => (0u32..9_000).prop_map(|delay_ms| Verdict::NackAfter { delay_ms }),
         1 => Just(Verdict::Extend),
+        1 => Just(Verdict::Release),
     ]
 }
 
@@ -105,6 +110,9 @@ pub(crate) fn act() -> impl Strategy<Value = Act> {
         1 => Just(Act::StaleScan),
         6 => Just(Act::Compact),
         2 => Just(Act::Look),
+        5 => Just(Act::CompactSparse),
+        2 => Just(Act::LookSparse),
+        4 => (some(), some(), any::<u16>()).prop_map(|(s, kind, mask)| Act::ConfigureSubscription(s, kind, mask)),
         2 => Just(Act::StaleCompact),
         6 => (2usize..5).prop_map(Act::Gather),
         2 => (2usize..5).prop_map(Act::LookScattered),

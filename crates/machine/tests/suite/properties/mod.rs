@@ -162,17 +162,21 @@ proptest! {
         driver.topic(session, "t");
         driver.bound(session, "s", "t", "#");
         let (consumer, _) = driver.attach(session, 1, "s", credit);
-        let mut next = 0;
+        let (mut next, mut released) = (0, std::collections::BTreeSet::new());
         for (count, lease, skip, verdict) in steps {
             let mut effects = driver.publish(session, "t", &[("a", count)]);
             let leases = driver.state().leases_of(consumer);
             if let Some(lease) = leases.get(lease % leases.len().max(1)) {
                 let first = lease.position + skip % lease.count;
                 let last = lease.position + lease.count - 1;
+                released.extend((first..=last).filter(|_| verdict == Verdict::Release));
                 effects.extend(driver.settle(consumer, first, last, lease.attempt, verdict).1);
             }
             let fresh = positions(&effects, consumer).into_iter().filter(|(_, attempt)| *attempt == 1);
             for (position, _) in fresh {
+                if position < next && released.remove(&position) {
+                    continue;
+                }
                 prop_assert_eq!(position, next);
                 next += 1;
             }

@@ -6,8 +6,8 @@ use crate::properties::world::{SUBJECTS, TOPICS};
 use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, Envelope, GatheredBlock, GatheredPart,
-    KeptRun, KeyHash, Match, MessageOptions, Op, Origin, Publish, PublishRun, Publishes, SeekTo, Settlement,
-    Start, TopicConfig,
+    KeptRun, KeyHash, Match, MessageOptions, Op, Origin, Publish, PublishRun, Publishes, RunPlace, RunRef,
+    SeekTo, Settlement, Start, TopicConfig,
 };
 use quorate_types::{
     BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace, Shards, Subject, SubscriptionId, TopicId,
@@ -119,22 +119,32 @@ pub(crate) fn wild() -> impl Strategy<Value = Batch> {
             to: topic(TOPICS[to]),
             filters: vec![common::selector("a.*").filter; count],
         }),
-        (0..TOPICS.len(), 0..TOPICS.len()).prop_map(|(t, to)| Op::ConfigureTopic {
-            topic: topic(TOPICS[t]),
-            config: TopicConfig {
+        (0..TOPICS.len(), 0..TOPICS.len()).prop_map(|(t, to)| common::configure_topic(
+            topic(TOPICS[t]),
+            TopicConfig {
                 alternate_topic: Some(topic(TOPICS[to])),
                 message_id_window: Some(Duration::from_millis(1 + to as u64)),
                 compacted: t == to,
                 spread_by_key: to == 0,
                 ..TopicConfig::default()
-            },
-        }),
+            }
+        )),
         (number(), number(), number(), prop::collection::vec((number(), any::<u32>(), 0u32..40), 0..3))
             .prop_map(|(topic, first, index, runs)| {
                 let run = |(offset, count, fragment_bytes)| KeptRun { offset, count, fragment_bytes };
                 let runs = runs.into_iter().map(run).collect();
+                let subscription = SubscriptionId::new(topic);
+                let unsettled = [RunPlace::Queued(first), RunPlace::Dead(index)]
+                    .map(|place| RunRef { subscription, place })
+                    .to_vec();
                 Op::Compact {
-                    blocks: vec![CompactedBlock { topic: TopicId::new(topic), first, index, runs }],
+                    blocks: vec![CompactedBlock {
+                        topic: TopicId::new(topic),
+                        first,
+                        index,
+                        runs,
+                        unsettled,
+                    }],
                 }
             }),
         (number(), number(), prop::collection::vec((number(), 0u32..9), 0..4), 0u32..60).prop_map(

@@ -4,7 +4,7 @@ use crate::common::{self, Driver, SHARD, Step, mark, sub, topic};
 use crate::properties::act::{Act, Story};
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, DeadLetterLimits,
+    Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits,
     DeadLetterRange, Effect, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, SeekTo, Settlement,
     Start, SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicConfig, Verdict, WhenFull,
 };
@@ -269,6 +269,11 @@ impl World {
                 self.read = common::compacted(&self.driver);
                 return None;
             }
+            Act::CompactSparse => return common::compacted_sparse(&self.driver),
+            Act::LookSparse => {
+                self.read = common::compacted_sparse(&self.driver);
+                return None;
+            }
             Act::StaleCompact => return self.read.clone(),
             Act::Gather(parts_min) => return common::gathered(&self.driver, *parts_min),
             Act::LookScattered(parts_min) => {
@@ -326,9 +331,7 @@ impl World {
                 return self.consumer_step(act);
             }
             Act::CreateTopic(pick, kept, to) => Op::CreateTopic { topic: t(pick), config: config(kept, to) },
-            Act::ConfigureTopic(pick, kept, to) => {
-                Op::ConfigureTopic { topic: t(pick), config: config(kept, to) }
-            }
+            Act::ConfigureTopic(pick, kept, to) => common::configure_topic(t(pick), config(kept, to)),
             Act::BindTopic(from, to, pick) => Op::BindTopic {
                 from: t(from),
                 to: t(to),
@@ -341,6 +344,16 @@ impl World {
             Act::CreateSubscription(pick, ms, kind) => {
                 let (config, create_topic) = (settings(*ms, *kind), kind % 2 == 0);
                 Op::CreateSubscription { subscription: s(pick), config, create_topic }
+            }
+            Act::ConfigureSubscription(pick, kind, mask) => {
+                let all = (0..).zip(common::subscription_settings(settings(3_000, *kind)));
+                let settings =
+                    all.filter(|(bit, _)| mask >> bit & 1 == 1).map(|(_, setting)| setting).collect();
+                Op::ConfigureSubscription {
+                    subscription: s(pick),
+                    settings,
+                    mode: ConfigureMode::AllowDeletion,
+                }
             }
             Act::DeleteSubscription(pick) => Op::DeleteSubscription { subscription: s(pick) },
             Act::Bind(a, b, c, start) => {

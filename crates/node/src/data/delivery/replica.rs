@@ -7,6 +7,7 @@ use quorate_consensus::Group;
 use quorate_machine::{BlockSlice, LeaseRun, entry};
 use quorate_types::{ConsumerId, NodeId, Reason, Refusal, TopicId};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Where messages of a topic are.
@@ -37,6 +38,9 @@ pub(crate) trait Replica: Messages {
 
     /// What of a run that was granted to a consumer it still holds: leases end by time while a slow reader lets them wait.
     fn held(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun>;
+
+    /// The lease timeout of a consumer's subscription. `None` if the consumer is not attached.
+    fn lease_timeout(&self, consumer: ConsumerId) -> Option<Duration>;
 
     /// A moment such that the state has everything that the group answered before it. `None` if no such moment is known.
     fn current_as_of(&self) -> Option<Instant>;
@@ -88,6 +92,10 @@ impl Replica for GroupReplica {
 
     fn held(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
         self.group.read(|m| m.shard().map(|s| s.held(consumer, run))).unwrap_or_default()
+    }
+
+    fn lease_timeout(&self, consumer: ConsumerId) -> Option<Duration> {
+        self.group.read(|m| m.shard()?.lease_timeout(consumer))
     }
 
     fn current_as_of(&self) -> Option<Instant> {

@@ -39,6 +39,10 @@ impl Replica for Fake {
         vec![*run]
     }
 
+    fn lease_timeout(&self, _: ConsumerId) -> Option<Duration> {
+        None
+    }
+
     fn current_as_of(&self) -> Option<Instant> {
         None
     }

@@ -5,6 +5,7 @@ mod merge;
 pub(crate) mod namespaces;
 mod operations;
 mod queries;
+mod update_mask;
 pub(super) mod view;
 
 use crate::data::gateway::Gateway;
@@ -118,6 +119,13 @@ impl Admin for AdminService {
             let text = format!("{count} bindings are given for subscription {name}; the limit is {max}");
             return self.respond(Err(Refusal::new(Reason::LimitReached, text)));
         }
+        self.change(request).await
+    }
+
+    async fn configure_subscription(
+        &self,
+        request: Request<v1::ConfigureSubscriptionRequest>,
+    ) -> Result<Response<v1::ConfigureSubscriptionResponse>, Status> {
         self.change(request).await
     }
 

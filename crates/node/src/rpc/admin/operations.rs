@@ -1,8 +1,8 @@
 //! Translates change requests into operations of the state machine.
 
-use crate::rpc::admin::unexpected;
 use crate::rpc::admin::view::{config_of_subscription, config_of_topic, seek_of, selector_of, start_of};
-use quorate_machine::{Answer, DeadLetterRange, Op};
+use crate::rpc::admin::{unexpected, update_mask};
+use quorate_machine::{Answer, ConfigureMode, DeadLetterRange, Deletion, Op};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::{self as wire, ChangeRequest, v1};
 
@@ -34,8 +34,29 @@ impl ShardChange for v1::CreateTopicRequest {
 
 impl ShardChange for v1::ConfigureTopicRequest {
     fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (topic, config) = (wire::topic(&self.topic)?, config_of_topic(self.config.clone())?);
-        Ok(vec![Op::ConfigureTopic { topic, config }])
+        Ok(vec![Op::ConfigureTopic {
+            topic: wire::topic(&self.topic)?,
+            settings: update_mask::topic_settings(self)?,
+            mode: configure_mode(self.dry_run, self.allow_deletion),
+        }])
+    }
+
+    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
+        Ok(v1::ConfigureTopicResponse { deleted: Some(deletion(answer)?) })
+    }
+}
+
+impl ShardChange for v1::ConfigureSubscriptionRequest {
+    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
+        Ok(vec![Op::ConfigureSubscription {
+            subscription: wire::subscription(&self.subscription)?,
+            settings: update_mask::subscription_settings(self)?,
+            mode: configure_mode(self.dry_run, self.allow_deletion),
+        }])
+    }
+
+    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
+        Ok(v1::ConfigureSubscriptionResponse { deleted: Some(deletion(answer)?) })
     }
 }
 
@@ -223,6 +244,21 @@ fn dead_letters_done(answer: &Answer) -> Result<(u64, Option<v1::DeadLetterRange
             let left = left.map(|range| v1::DeadLetterRange { first: range.first, last: range.last });
             Ok((messages, left))
         }
+        _ => Err(unexpected(answer)),
+    }
+}
+
+fn configure_mode(dry_run: bool, allow_deletion: bool) -> ConfigureMode {
+    match (dry_run, allow_deletion) {
+        (true, _) => ConfigureMode::DryRun,
+        (false, true) => ConfigureMode::AllowDeletion,
+        (false, false) => ConfigureMode::KeepMessages,
+    }
+}
+
+fn deletion(answer: &Answer) -> Result<v1::Deletion, Refusal> {
+    match *answer {
+        Answer::Configured(Deletion { messages, bytes }) => Ok(v1::Deletion { messages, bytes }),
         _ => Err(unexpected(answer)),
     }
 }

@@ -119,7 +119,7 @@ pub(crate) fn config_of_subscription(
             ms => Duration::from_millis(ms),
         },
         max_attempts: config.max_attempts,
-        backoff: config.backoff.and_then(|backoff| backoff.kind).map_or(Backoff::None, backoff_of),
+        backoff: config.backoff.and_then(|backoff| backoff.kind).map_or(default.backoff, backoff_of),
         dead_letter_topic: dead_letters.map(|name| wire::topic(name)).transpose()?,
         dead_letters: config.dead_letters.map_or(default.dead_letters, dead_letter_limits_of),
         dead_letter_expired: config.dead_letter_expired,
@@ -190,6 +190,7 @@ fn kind_of(kind: i32) -> Result<SubscriptionKind, Refusal> {
 fn backoff_of(kind: Kind) -> Backoff {
     let ms = Duration::from_millis;
     match kind {
+        Kind::FixedMs(0) => Backoff::None,
         Kind::FixedMs(delay) => Backoff::Fixed { delay: ms(delay) },
         Kind::Linear(b) => Backoff::Linear { step: ms(b.step_ms), max: ms(b.max_ms) },
         Kind::Exponential(b) => Backoff::Exponential { first: ms(b.first_ms), max: ms(b.max_ms) },
@@ -198,20 +199,19 @@ fn backoff_of(kind: Kind) -> Backoff {
 
 pub(crate) fn subscription_config(config: &SubscriptionConfig) -> v1::SubscriptionConfig {
     let backoff = match config.backoff {
-        Backoff::None => None,
-        Backoff::Fixed { delay } => Some(Kind::FixedMs(millis(delay))),
+        Backoff::None => Kind::FixedMs(0),
+        Backoff::Fixed { delay } => Kind::FixedMs(millis(delay)),
         Backoff::Linear { step, max } => {
-            Some(Kind::Linear(v1::LinearBackoff { step_ms: millis(step), max_ms: millis(max) }))
+            Kind::Linear(v1::LinearBackoff { step_ms: millis(step), max_ms: millis(max) })
         }
         Backoff::Exponential { first, max } => {
-            let exponential = v1::ExponentialBackoff { first_ms: millis(first), max_ms: millis(max) };
-            Some(Kind::Exponential(exponential))
+            Kind::Exponential(v1::ExponentialBackoff { first_ms: millis(first), max_ms: millis(max) })
         }
     };
     v1::SubscriptionConfig {
         lease_timeout_ms: millis(config.lease_timeout),
         max_attempts: config.max_attempts,
-        backoff: backoff.map(|kind| v1::Backoff { kind: Some(kind) }),
+        backoff: Some(v1::Backoff { kind: Some(backoff) }),
         kind: kind_message(config.kind).into(),
         dead_letter_topic: config.dead_letter_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
         dead_letters: Some(dead_letter_limits_message(&config.dead_letters)),

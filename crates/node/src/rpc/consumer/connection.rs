@@ -50,13 +50,15 @@ pub(super) struct Connection {
     /// The change of credit that is not done yet: one at a time, the client waits with what it says next.
     crediting: Option<oneshot::Receiver<crate::data::forwarder::Answer>>,
     /// Answers that are to be sent, oldest first: no more than settles.
-    answers: VecDeque<v1::Settled>,
+    answers: VecDeque<Response>,
     /// How many of the messages granted to it are in responses that were handed to the outbox.
     queued: u64,
-    /// Messages that it may still be sent.
+    /// Messages that it may still be sent. 0 after it has asked to stop.
     left: u64,
     /// It was sent all that it wants, and the group was told so.
     has_enough: bool,
+    /// The caller asked to stop deliveries, and ends the stream itself.
+    stopped: bool,
     /// The caller ended its side.
     ended: bool,
     /// Messages that it holds and that are followed.
@@ -91,6 +93,7 @@ impl Connection {
             queued: 0,
             left: if messages_max == 0 { u64::MAX } else { messages_max },
             has_enough: false,
+            stopped: false,
             ended: false,
             followed: Followed::default(),
         }
@@ -125,7 +128,8 @@ impl Connection {
                 _ = async { self.crediting.as_mut()?.await.ok() }, if self.crediting.is_some() => self.crediting = None,
                 Some(settled) = self.settles.next(), if !self.settles.is_empty() => {
                     self.named.1 -= self.named.0.pop_front().unwrap_or_default();
-                    self.answers.push_back(settled);
+                    self.gateway.metrics().settled(&settled);
+                    self.answers.push_back(Response::Settled(settled));
                 }
                 permit = self.outbox.tx.clone().reserve_owned(), if has_output => {
                     let Ok(permit) = permit else { return None };
@@ -177,20 +181,17 @@ impl Connection {
         }
     }
 
-    /// The group knows how many messages a consumer may hold, and not how many it wants: whenever one is settled, another would be leased
-    /// to this one that it is never sent, and that counts as tried when the lease is over. With the least credit none is, until it holds
-    /// nothing. What was granted together with the last that it wants waits until then, too.
+    /// Sets the credit to 0. Otherwise each settle would lease another message to this consumer, which would never be sent.
     fn say_enough(&mut self) {
         if !self.has_enough {
-            self.has_enough = self.submit(Op::SetCredit { consumer: self.consumer, credit: 1 }).is_ok();
+            self.has_enough = self.submit(Op::SetCredit { consumer: self.consumer, credit: 0 }).is_ok();
         }
     }
 
     /// The next response; answers before deliveries, they are what a publisher of results waits for.
     async fn output(&mut self) -> Result<Option<Outgoing>, Refusal> {
-        if let Some(settled) = self.answers.pop_front() {
-            self.gateway.metrics().settled(&settled);
-            let response = v1::ConsumeResponse { response: Some(Response::Settled(settled)) };
+        if let Some(answer) = self.answers.pop_front() {
+            let response = v1::ConsumeResponse { response: Some(answer) };
             return Ok(Some(Outgoing { response: Ok(response), written: 0 }));
         }
         if !self.running.delivery.replica().may_deliver() {
@@ -233,15 +234,18 @@ impl Connection {
         }
         self.left -= messages;
         self.gateway.metrics().delivered(messages);
-        let response =
-            v1::ConsumeResponse { response: Some(Response::Deliveries(v1::Deliveries { deliveries })) };
+        let lease_timeout = self.running.delivery.replica().lease_timeout(self.consumer).unwrap_or_default();
+        let lease_timeout_ms = u64::try_from(lease_timeout.as_millis()).unwrap_or(u64::MAX);
+        let response = v1::ConsumeResponse {
+            response: Some(Response::Deliveries(v1::Deliveries { deliveries, lease_timeout_ms })),
+        };
         Ok(Some(Outgoing { response: Ok(response), written }))
     }
 
     /// It was sent all that it wants, and holds none of that any more: what is leased to it beside returns when this ends.
     fn has_had_its_share(&self) -> bool {
         let held = || self.running.delivery.replica().leases(self.consumer);
-        self.left == 0 && held().iter().all(|run| run.granted_before >= self.queued)
+        self.left == 0 && !self.stopped && held().iter().all(|run| run.granted_before >= self.queued)
     }
 
     /// The first of what waits that is still leased to this consumer. What waited for a slow reader until its lease ended is
@@ -266,12 +270,17 @@ impl Connection {
                 self.settle(id, &settlements);
                 Ok(())
             }
+            Request::Stop(v1::Stop {}) => {
+                (self.left, self.stopped) = (0, true);
+                self.answers.push_back(Response::Stopped(v1::Stopped {}));
+                Ok(())
+            }
             Request::Credit(v1::SetCredit { credit }) => {
                 if credit == 0 {
                     return Err(invalid("the credit is 0; it must be 1 or more"));
                 }
                 let credit = attach::credit(credit, &self.gateway)?;
-                let credit = if self.has_enough { 1 } else { credit };
+                let credit = if self.has_enough { 0 } else { credit };
                 // Not answered: a client that hears nothing of it sees how much it gets.
                 let op = Op::SetCredit { consumer: self.consumer, credit };
                 self.submit(op).map(|answer| self.crediting = Some(answer))

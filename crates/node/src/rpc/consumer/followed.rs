@@ -40,7 +40,7 @@ impl Followed {
         if self.0.is_empty() {
             return spans;
         }
-        for settlement in given.iter().filter(|settlement| settlement.first <= settlement.last) {
+        for settlement in given.iter().filter(|s| s.first <= s.last && s.verdict() != v1::Verdict::Extend) {
             let positions: Vec<u64> =
                 self.0.range(settlement.first..=settlement.last).map(|(position, _)| *position).collect();
             for position in positions {

@@ -36,8 +36,11 @@ fn settlement(at: usize, given: &v1::Settlement) -> Result<Settlement, Refusal> 
         Ok(v1::Verdict::Nack) => given.delay_ms.map_or(Ok(Verdict::Nack), |ms| nack_after(at, ms))?,
         Ok(v1::Verdict::Reject) => Verdict::Reject,
         Ok(v1::Verdict::Extend) => Verdict::Extend,
+        Ok(v1::Verdict::Release) => Verdict::Release,
         Ok(v1::Verdict::Unspecified) | Err(_) => {
-            return Err(invalid(&format!("settlement {at} has no verdict: say ack, nack, reject or extend")));
+            return Err(invalid(&format!(
+                "settlement {at} has no verdict: say ack, nack, reject, release or extend"
+            )));
         }
     };
     if given.delay_ms.is_some() && !matches!(verdict, Verdict::NackAfter { .. }) {

@@ -23,6 +23,18 @@ fn subscription(m: &v1::CreateSubscriptionRequest) -> Vec<Need<'_>> {
     [Of(Configure, &m.namespace, &m.subscription)].into_iter().chain(letters).chain(reads).collect()
 }
 
+/// A new dead-letter topic receives messages of the subscription, so the caller must be allowed to consume them.
+fn configure_subscription(m: &v1::ConfigureSubscriptionRequest) -> Vec<Need<'_>> {
+    let mut needs = vec![Of(Configure, &m.namespace, &m.subscription)];
+    if let Some(config) = m.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
+        needs.extend([
+            Of(Consume, &m.namespace, &m.subscription),
+            Of(Publish, &m.namespace, &config.dead_letter_topic),
+        ]);
+    }
+    needs
+}
+
 fn bound(binding: Option<&v1::Binding>) -> (&str, &str) {
     binding.map_or(("", ""), |binding| (&binding.topic, &binding.subscription))
 }
@@ -58,6 +70,7 @@ guarded! {
     describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOf(&m.namespace, &m.topic)], None;
     list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnySomewhere(&m.namespace)], None;
     create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse: |m| subscription(m), on(&m.namespace, &m.subscription);
+    configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse: |m| configure_subscription(m), on(&m.namespace, &m.subscription);
     delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse: |m| [Of(Configure, &m.namespace, &m.subscription)], on(&m.namespace, &m.subscription);
     describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOf(&m.namespace, &m.subscription)], None;
     list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnySomewhere(&m.namespace)], None;

@@ -9,6 +9,7 @@
 //! | `again` | the entry before the last `again` or entry, byte for byte |
 //! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread]`, `configure-topic …`, `delete-topic T` | topics |
 //! | `create-subscription S [lease=MS] [attempts=N] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [letters-max=N] [letters-bytes=N] [letters-age=MS] [priorities] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | subscriptions |
+//! | `change-topic T OPTION… [yes] [dry-run]`, `change-subscription S …` | changes only the named settings; `!OPTION` resets one |
 //! | `redrive S [FIRST-LAST]…`, `discard S [FIRST-LAST]…` | dead letters by their numbers; all without ranges |
 //! | `redrive-to-origin S [FIRST-LAST]…` | dead letters that wait in a subscription of a dead-letter topic, by their positions |
 //! | `seek S latest`, `seek S offset=N`, `seek S time=MS`, `seek S mark=M`, `mark S M`, `unmark S M` | places of a subscription |
@@ -19,7 +20,8 @@
 //! | `cancel T OFFSET` | takes a scheduled message back, in a line of its own as a node does: not while a subscription has yet to come to it |
 //! | `publish-each T SUBJECT[*COUNT]… [auto] / T …` | such publishes to several topics, as one operation |
 //! | `attach N S CREDIT [priority=N] [who=IDENTITY] [epoch=N]`, `credit N C`, `detach N WRITTEN` | consumer N of the session |
-//! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `nack-after MS N …` | settles |
+//! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `release …`, `nack-after MS N …` | settles |
+//! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | one settle with several verdicts |
 //! | `commit PART / PART…` | a part is `ack S IDENTITY FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T SUBJECT[*COUNT]… [auto]` |
 //! | `commit-stored PART / PART…` | a commit that must store each of its messages |
 //! | `form NODE…`, `register NODE INCARNATION`, `create-namespace NAME SHARDS`, `delete-namespace NAME ID REVISION` | group 0 |
@@ -28,6 +30,7 @@
 //! | `wait MS` | no entry: the next one is stamped so much later |
 //! | `tick` | one tick |
 //! | `compact` | the leader has read what is needed of blocks that are worth writing anew; nothing when there are none |
+//! | `look-sparse` | no entry: the leader searches entries with few unsettled messages, for a `compact` that comes later |
 //! | `gather` | the leader has read small blocks that follow each other; nothing when there are none |
 //! | `look-scattered` | no entry: the leader reads these, for a `gather` that comes later |
 //! | `look` | no entry: the leader reads that, for a `compact` that comes later |
@@ -42,8 +45,8 @@ mod show;
 use crate::common::{self, Driver, Step, mark, record, sub, topic};
 use bytes::Bytes;
 use quorate_machine::{
-    BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, DeadLetterLimits, DeadLetterRange, Envelope,
-    KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, Settlement, Start,
+    BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits, DeadLetterRange,
+    Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, Settlement, Start,
     SubscriptionConfig, SubscriptionKind, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{
@@ -91,6 +94,10 @@ impl Script {
             ["again"] => {}
             ["look"] => {
                 self.looked = common::compacted(&self.driver);
+                return Vec::new();
+            }
+            ["look-sparse"] => {
+                self.looked = common::compacted_sparse(&self.driver);
                 return Vec::new();
             }
             ["compact"] => match self.looked.take().or_else(|| common::compacted(&self.driver)) {
@@ -274,8 +281,14 @@ fn metadata(name: &str, args: &[&str]) -> Option<Op> {
         ("create-topic", [t, options @ ..]) => {
             Op::CreateTopic { topic: topic(t), config: retention(options) }
         }
-        ("configure-topic", [t, options @ ..]) => {
-            Op::ConfigureTopic { topic: topic(t), config: retention(options) }
+        ("configure-topic", [t, options @ ..]) => common::configure_topic(topic(t), retention(options)),
+        ("change-topic", [t, options @ ..]) => {
+            let settings = named(options, |options| common::topic_settings(retention(options)));
+            Op::ConfigureTopic { topic: topic(t), settings, mode: mode(options) }
+        }
+        ("change-subscription", [s, options @ ..]) => {
+            let settings = named(options, |options| common::subscription_settings(subscription(options)));
+            Op::ConfigureSubscription { subscription: sub(s), settings, mode: mode(options) }
         }
         ("delete-topic", [t]) => Op::DeleteTopic { topic: topic(t) },
         ("create-subscription", [s, options @ ..]) => {
@@ -338,8 +351,14 @@ fn delivery(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
         },
         ("credit", [n, credit]) => Op::SetCredit { consumer: consumer(n), credit: small(credit) },
         ("detach", [n, written]) => Op::Detach { consumer: consumer(n), written: number(written) },
-        ("ack" | "nack" | "reject" | "extend", [n, ranges @ ..]) => {
+        ("ack" | "nack" | "reject" | "extend" | "release", [n, ranges @ ..]) => {
             Op::Settle { consumer: consumer(n), settlements: settlements(named_verdict(name), ranges) }
+        }
+        ("settle", [n, parts @ ..]) => {
+            let parts = parts
+                .split(|word| *word == "/")
+                .flat_map(|part| settlements(named_verdict(part[0]), &part[1..]));
+            Op::Settle { consumer: consumer(n), settlements: parts.collect() }
         }
         ("nack-after", [ms, n, ranges @ ..]) => {
             let verdict = Verdict::NackAfter { delay_ms: small(ms) };
@@ -387,6 +406,7 @@ fn named_verdict(name: &str) -> Verdict {
     match name {
         "ack" => Verdict::Ack,
         "nack" => Verdict::Nack,
+        "release" => Verdict::Release,
         "extend" => Verdict::Extend,
         _ => Verdict::Reject,
     }
@@ -410,6 +430,25 @@ fn dead_letters(ranges: &[&str]) -> Vec<DeadLetterRange> {
         DeadLetterRange { first: number(first), last: number(last) }
     };
     if ranges.is_empty() { vec![DeadLetterRange::ALL] } else { ranges.iter().map(range).collect() }
+}
+
+/// The settings that `options` name. An option with a leading `!` resets its setting.
+fn named<S: PartialEq>(options: &[&str], settings: impl Fn(&[&str]) -> Vec<S>) -> Vec<S> {
+    let names: Vec<&str> = options.iter().map(|option| option.trim_start_matches('!')).collect();
+    let is_named = settings(&names).into_iter().zip(settings(&[])).map(|(named, default)| named != default);
+    settings(options)
+        .into_iter()
+        .zip(is_named)
+        .filter_map(|(setting, is_named)| is_named.then_some(setting))
+        .collect()
+}
+
+fn mode(options: &[&str]) -> ConfigureMode {
+    match options.last() {
+        Some(&"yes") => ConfigureMode::AllowDeletion,
+        Some(&"dry-run") => ConfigureMode::DryRun,
+        _ => ConfigureMode::KeepMessages,
+    }
 }
 
 fn retention(options: &[&str]) -> TopicConfig {

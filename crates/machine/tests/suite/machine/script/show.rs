@@ -3,8 +3,8 @@
 use super::option;
 use crate::common::Driver;
 use quorate_machine::{
-    Answer, Appended, Applied, BlockSlice, Death, Effect, Ended, History, LeaseRun, Ledger, Machine, Outcome,
-    PeekStates, Peeked, PeekedState, Reply, Scan, Shard, System, TraceRoute,
+    Answer, Appended, Applied, BlockSlice, Death, Deletion, Effect, Ended, History, LeaseRun, Ledger,
+    Machine, Outcome, PeekStates, Peeked, PeekedState, Reply, Scan, Shard, System, TraceRoute,
 };
 use quorate_types::{Millis, NodeId, SubscriptionName, TopicName};
 use std::fmt::Display;
@@ -19,7 +19,7 @@ pub(super) fn applied(applied: &Applied) -> Vec<String> {
 
 fn reply(reply: &Reply) -> String {
     match reply {
-        Ok(Answer::Done) => "done".to_owned(),
+        Ok(Answer::Done | Answer::Configured(Deletion { messages: 0, .. })) => "done".to_owned(),
         Ok(Answer::SessionOpened { session }) => format!("session {session}"),
         Ok(Answer::ProducerOpened { session, epoch, last }) => {
             format!("producer in session {session}: epoch {epoch} last {last}")
@@ -46,6 +46,9 @@ fn reply(reply: &Reply) -> String {
         Ok(Answer::Settled { results }) => {
             let results = results.iter().map(|r| format!("settled {} stale {}", r.settled, r.stale));
             join(results, ", ")
+        }
+        Ok(Answer::Configured(Deletion { messages, bytes })) => {
+            format!("deletes {messages} messages, {bytes} bytes")
         }
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
         Ok(Answer::Cancelled { subscriptions }) => format!("cancelled in {subscriptions}"),

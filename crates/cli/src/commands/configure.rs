@@ -1,0 +1,73 @@
+//! The parts that `topic configure` and `subscription configure` share.
+
+use crate::failure::Failure;
+use crate::output::Output;
+use clap::Args;
+use quorate_client::{CallError, ConfigureMode, Reason, Refusal, v1};
+use serde_json::json;
+
+/// The value of an option that `none` switches off.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OrNone<T>(pub(super) Option<T>);
+
+/// Extends a parser by the word `none`.
+pub(super) fn or_none<T, E>(
+    parse: fn(&str) -> Result<T, E>,
+) -> impl Fn(&str) -> Result<OrNone<T>, E> + Clone {
+    move |text| (text != "none").then(|| parse(text)).transpose().map(OrNone)
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct Confirmation {
+    /// Make the change even if it deletes messages.
+    #[arg(long)]
+    yes: bool,
+    /// Only show how many messages the change would delete.
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+}
+
+impl Confirmation {
+    pub(super) fn mode(self) -> ConfigureMode {
+        match (self.dry_run, self.yes) {
+            (true, _) => ConfigureMode::DryRun,
+            (false, true) => ConfigureMode::AllowDeletion,
+            (false, false) => ConfigureMode::KeepMessages,
+        }
+    }
+
+    /// Prints the result of a change. `kind` is "topic" or "subscription".
+    pub(super) fn report(
+        self,
+        (kind, name): (&str, &str),
+        deleted: v1::Deletion,
+        output: Output,
+    ) -> Result<(), Failure> {
+        let v1::Deletion { messages, bytes } = deleted;
+        let text = match (self.dry_run, messages) {
+            (true, _) => {
+                format!("the change would delete {messages} messages ({bytes} bytes) of {kind} {name}")
+            }
+            (false, 0) => format!("{kind} {name} is configured"),
+            (false, _) => {
+                format!("{kind} {name} is configured; {messages} messages ({bytes} bytes) are deleted")
+            }
+        };
+        let deleted = json!({ "messages": messages, "bytes": bytes });
+        output.result(text, &json!({ kind: name, "deleted": deleted, "dry_run": self.dry_run }))
+    }
+}
+
+/// Adds the option that allows a deletion to the error that refuses it.
+pub(super) fn suggest_yes(error: CallError) -> Failure {
+    match error {
+        CallError::Refused(Refusal { reason: reason @ Reason::WouldDeleteMessages, message }) => {
+            Failure::Refused(Refusal::new(reason, format!("{message}; add --yes to delete them")))
+        }
+        error => error.into(),
+    }
+}
+
+pub(super) fn nothing_to_change(kind: &str) -> Failure {
+    Failure::Usage(format!("no setting was given: `quorate {kind} configure --help` lists the settings"))
+}

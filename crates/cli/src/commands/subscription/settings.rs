@@ -1,0 +1,152 @@
+//! The settings of a subscription, and `quorate subscription configure`.
+
+use super::backlog::{self, WhenFull};
+use crate::args::ClientArgs;
+use crate::clients::connect;
+use crate::commands::backoff;
+use crate::commands::configure::{Confirmation, OrNone, nothing_to_change, or_none, suggest_yes};
+use crate::failure::Failure;
+use crate::output::Output;
+use clap::Args;
+use quorate_client::{Client, SubscriptionSettings, v1};
+use quorate_types::Filter;
+use std::num::{NonZeroU32, NonZeroU64};
+use std::time::Duration;
+
+/// The settings that can be changed after creation.
+#[derive(Args, Debug)]
+pub(super) struct Settings {
+    /// Redeliver a message that is not settled in time [initially: 30m].
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    lease_timeout: Option<Duration>,
+    /// Failed attempts until a message becomes a dead letter [initially: none].
+    #[arg(long, value_name = "N", value_parser = or_none(str::parse::<NonZeroU32>))]
+    max_attempts: Option<OrNone<NonZeroU32>>,
+    /// Delay after a nack or a lease timeout [initially: exponential:100ms:1m].
+    ///
+    /// One of none, fixed:DELAY, linear:STEP:MAX and exponential:FIRST:MAX.
+    #[arg(long, value_name = "BACKOFF", value_parser = backoff::parse)]
+    backoff: Option<v1::Backoff>,
+    /// Existing topic for dead letters; `none` keeps them in the subscription.
+    #[arg(long, value_name = "TOPIC", value_parser = or_none(str::parse::<String>))]
+    dead_letter_topic: Option<OrNone<String>>,
+    /// Treat expired messages as dead letters instead of dropping them.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    dead_letter_expired: Option<bool>,
+    /// Delete a dead letter after this time [initially: 7d].
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    dead_letter_age: Option<Duration>,
+    /// Maximum number of dead letters; 0 drops failed messages [initially: 100000].
+    #[arg(long, value_name = "N")]
+    dead_letter_messages_max: Option<u64>,
+    /// Maximum size of all dead letters [initially: 1GiB].
+    #[arg(long, value_name = "SIZE", value_parser = backlog::size)]
+    dead_letter_bytes_max: Option<u64>,
+    /// Maximum number of unsettled messages [initially: none].
+    #[arg(long, value_name = "N", value_parser = or_none(str::parse::<NonZeroU64>))]
+    backlog_messages_max: Option<OrNone<NonZeroU64>>,
+    /// Maximum size of all unsettled messages, such as 500MB [initially: none].
+    #[arg(long, value_name = "SIZE", value_parser = or_none(backlog::size))]
+    backlog_bytes_max: Option<OrNone<u64>>,
+    /// Action when the backlog reaches its limit [initially: reject-publish].
+    #[arg(long, value_enum)]
+    when_full: Option<WhenFull>,
+}
+
+impl From<Settings> for SubscriptionSettings {
+    fn from(given: Settings) -> Self {
+        let mut settings = Self::default();
+        if let Some(value) = given.lease_timeout {
+            settings.lease_timeout(value);
+        }
+        if let Some(OrNone(value)) = given.max_attempts {
+            settings.max_attempts(value.map(NonZeroU32::get));
+        }
+        if let Some(value) = given.backoff {
+            settings.backoff(value);
+        }
+        if let Some(OrNone(value)) = given.dead_letter_topic {
+            settings.dead_letter_topic(value.as_deref());
+        }
+        if let Some(value) = given.dead_letter_expired {
+            settings.dead_letter_expired(value);
+        }
+        if let Some(value) = given.dead_letter_age {
+            settings.dead_letter_age(value);
+        }
+        if let Some(value) = given.dead_letter_messages_max {
+            settings.dead_letter_messages_max(value);
+        }
+        if let Some(value) = given.dead_letter_bytes_max {
+            settings.dead_letter_bytes_max(value);
+        }
+        if let Some(OrNone(value)) = given.backlog_messages_max {
+            settings.backlog_messages_max(value.map(NonZeroU64::get));
+        }
+        if let Some(OrNone(value)) = given.backlog_bytes_max {
+            settings.backlog_bytes_max(value);
+        }
+        if let Some(value) = given.when_full {
+            settings.when_full(value.message());
+        }
+        settings
+    }
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ConfigureArgs {
+    /// The subscription.
+    subscription: String,
+    #[command(flatten)]
+    settings: Settings,
+    /// Replace the subject filters for --topic; may be repeated.
+    ///
+    /// Messages that are already in the subscription stay, and so do bindings that select by headers.
+    #[arg(long, requires = "topic", conflicts_with = "dry_run", value_parser = Filter::parse)]
+    filter: Vec<Filter>,
+    /// The topic whose filters are replaced.
+    #[arg(long, requires = "filter")]
+    topic: Option<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(super) async fn configure(args: ConfigureArgs, output: Output) -> Result<(), Failure> {
+    let ConfigureArgs { subscription, settings, filter, topic, confirmation, client } = args;
+    let settings = SubscriptionSettings::from(settings);
+    if settings == SubscriptionSettings::default() && topic.is_none() {
+        return Err(nothing_to_change("subscription"));
+    }
+    let client = connect(&client).await?;
+    let deleted = client
+        .configure_subscription(&subscription, &settings, confirmation.mode())
+        .await
+        .map_err(suggest_yes)?;
+    if let Some(topic) = topic {
+        replace_filters(&client, &topic, &subscription, &filter).await?;
+    }
+    confirmation.report(("subscription", &subscription), deleted, output)
+}
+
+/// Adds the new filters before it removes the old ones, so that a message that matches both is never missed.
+async fn replace_filters(
+    client: &Client,
+    topic: &str,
+    subscription: &str,
+    filters: &[Filter],
+) -> Result<(), Failure> {
+    // Fails for a mistyped topic, which a binding might create.
+    client.describe_topic(topic).await?;
+    let filters: Vec<String> = filters.iter().map(ToString::to_string).collect();
+    for filter in &filters {
+        client.bind(topic, subscription, filter).await?;
+    }
+    for old in client.describe_subscription(subscription).await?.bindings {
+        if old.topic == topic && old.headers.is_none() && !filters.contains(&old.filter) {
+            client.unbind(topic, subscription, &old.filter).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! Copies unsettled messages and dead letters out of log entries whose other messages are no longer needed.
+//!
+//! Without this, one dead letter would keep an entry of up to 4 MiB on disk for a week.
+
+use super::block_work::{BlockWork, Proposal};
+use super::compaction::Copies;
+use crate::data::delivery::Messages;
+use quorate_consensus::Group;
+use quorate_machine::{LooseBlock, Machine, SparseSearch};
+use quorate_types::{Millis, Refusal, probe};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch::error::RecvError;
+use tokio::task::yield_now;
+
+/// Blocks or runs that are visited while no entry can be applied: less than a millisecond.
+const VISITS_MAX: usize = 2_500;
+/// An entry is not worth copying if that frees less than one page of the disk.
+const WASTE_BYTES_MIN: u64 = 4 << 10;
+
+/// The compaction of one group's sparse entries during one term.
+pub(crate) struct SparseCompaction {
+    group: Group,
+    messages: Arc<dyn Messages>,
+    interval: Duration,
+    waste_bytes_min: u64,
+    search: Option<SparseSearch>,
+    /// Blocks that the search has found and that are not copied yet.
+    found: Vec<LooseBlock>,
+    /// Log time at which the previous search ended. Newer messages are skipped, because most of them are settled soon.
+    searched_at: Millis,
+}
+
+impl SparseCompaction {
+    /// `interval`: [`crate::Config::compaction_interval`]. `bytes_min`: [`crate::Config::compaction_bytes_min`].
+    pub(crate) fn new(
+        group: &Group,
+        messages: Arc<dyn Messages>,
+        interval: Duration,
+        bytes_min: u64,
+    ) -> Self {
+        Self {
+            group: group.clone(),
+            messages,
+            interval,
+            waste_bytes_min: bytes_min.min(WASTE_BYTES_MIN),
+            search: None,
+            found: Vec::new(),
+            searched_at: Millis::default(),
+        }
+    }
+
+    /// The next block to copy. `None` at the end of a search; the next call begins another one.
+    async fn next_block(&mut self) -> Option<LooseBlock> {
+        while self.found.is_empty() {
+            let search =
+                self.search.get_or_insert_with(|| SparseSearch::new(self.searched_at, self.waste_bytes_min));
+            let Some(found) = self.group.read(|m| search.step(m.shard()?, VISITS_MAX, m.now())) else {
+                (self.search, self.searched_at) = (None, self.group.read(Machine::now));
+                return None;
+            };
+            self.found = found;
+            yield_now().await;
+        }
+        self.found.pop()
+    }
+}
+
+impl BlockWork for SparseCompaction {
+    async fn ready(&mut self) -> Result<(), RecvError> {
+        Ok(())
+    }
+
+    async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
+        let mut copies = Copies::new(Arc::clone(&self.messages));
+        while let Some(mut block) = self.next_block().await {
+            if copies.is_full(&block) {
+                self.found.push(block);
+                break;
+            }
+            if probe::planted("a dead letter is replaced by its neighbour") {
+                block.slices.iter_mut().for_each(|slice| slice.slot = 0);
+            }
+            copies.add(block).await?;
+        }
+        Ok(copies.into_proposal().into_iter().collect())
+    }
+
+    fn pause(&mut self, _: bool) -> Duration {
+        if self.search.is_some() { Duration::ZERO } else { self.interval }
+    }
+}
