@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit whose program is upgraded. It has the same disk formats and the same protocol between nodes as this tree. Until 1.0, a
 /// change that replaces a format sets this to a commit that already has the new one.
-pub(crate) const OLDER: &str = "23030b4c7eb5862195fd9be647a82c6dd415fa6f";
+pub(crate) const OLDER: &str = "6dec7b17c74ddfaa25d29a1f79fcd6b69719a2ff";
 
 /// Where both are.
 #[derive(Clone, Debug)]

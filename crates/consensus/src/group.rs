@@ -40,6 +40,8 @@ struct Inner {
     raft: Raft,
     replica: Arc<Replica>,
     leadership: watch::Receiver<Leadership>,
+    /// The term and the id of the newest leader that sent a request.
+    heard: watch::Sender<Option<(u64, Voter)>>,
     signs: Signs,
     stop: watch::Sender<bool>,
     /// How long a successor may take to show itself.
@@ -93,6 +95,7 @@ impl Group {
         raft: Raft,
         replica: Arc<Replica>,
         leadership: watch::Receiver<Leadership>,
+        heard: watch::Sender<Option<(u64, Voter)>>,
         stop: watch::Sender<bool>,
         hand_over_timeout: Duration,
     ) -> Self {
@@ -101,6 +104,7 @@ impl Group {
                 raft,
                 replica,
                 leadership,
+                heard,
                 signs: Signs::new(),
                 stop,
                 hand_over_timeout,
@@ -112,8 +116,15 @@ impl Group {
         &self.inner.raft
     }
 
-    /// A leader of `term` sent a request.
-    pub(crate) fn hear(&self, term: u64) {
+    /// Notes that `leader` sent a request in `term`.
+    pub(crate) fn hear(&self, term: u64, leader: Voter) {
+        self.inner.heard.send_if_modified(|heard| {
+            let is_newer = heard.is_none_or(|(known, _)| known < term);
+            if is_newer {
+                *heard = Some((term, leader));
+            }
+            is_newer
+        });
         if term >= self.inner.leadership.borrow().term {
             self.inner.signs.hear();
         }

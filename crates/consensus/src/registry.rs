@@ -182,10 +182,11 @@ impl Registry {
 
         let (stop, stopped) = watch::channel(false);
         let (leads, leadership) = watch::channel(Leadership::default());
-        tokio::spawn(watch_leader(Arc::clone(groups), id, raft.clone(), leads));
+        let (hears, heard) = watch::channel(None);
+        tokio::spawn(watch_leader(Arc::clone(groups), id, raft.clone(), heard, leads));
         let hand_over_timeout = options.election_timeout_max * 2;
         tokio::spawn(maintain(Arc::clone(&replica), raft.clone(), options, stopped.clone()));
-        let group = Group::new(raft, replica, leadership, stop, hand_over_timeout);
+        let group = Group::new(raft, replica, leadership, hears, stop, hand_over_timeout);
         tokio::spawn(timers::run(group.clone(), Arc::clone(&groups.peers), stopped));
         groups.running().insert(id, group.clone());
         drop(starting);
@@ -267,10 +268,16 @@ async fn initialize(
 }
 
 /// Follows who leads until the group's Raft ends, and reports why when it ended by itself.
-async fn watch_leader(groups: Arc<Groups>, id: GroupId, raft: Raft, leads: watch::Sender<Leadership>) {
+async fn watch_leader(
+    groups: Arc<Groups>,
+    id: GroupId,
+    raft: Raft,
+    mut heard: watch::Receiver<Option<(u64, Voter)>>,
+    leads: watch::Sender<Leadership>,
+) {
     let mut metrics = raft.server_metrics();
     loop {
-        let now = leadership(&metrics.borrow_watched());
+        let now = leadership(&metrics.borrow_watched(), *heard.borrow_and_update());
         if now.me {
             let (voter, term) = (groups.peers.me(), now.term);
             probe::tell(|| Fact::Leads { voter, group: id, term });
@@ -282,8 +289,10 @@ async fn watch_leader(groups: Arc<Groups>, id: GroupId, raft: Raft, leads: watch
             }
             changed
         });
-        if metrics.changed().await.is_err() {
-            break;
+        tokio::select! {
+            biased;
+            changed = metrics.changed() => if changed.is_err() { break },
+            Ok(()) = heard.changed() => {}
         }
     }
     leads.send_modify(|known| known.me = false);
@@ -293,13 +302,16 @@ async fn watch_leader(groups: Arc<Groups>, id: GroupId, raft: Raft, leads: watch
     }
 }
 
-fn leadership(metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
-    let leader = metrics.current_leader;
+/// Who leads. Raft reports that this leader was replaced only after it has synced the new vote, which takes long on a slow disk. So a
+/// leader of a later term that was `heard` counts at once.
+fn leadership(metrics: &RaftServerMetrics<TypeConfig>, heard: Option<(u64, Voter)>) -> Leadership {
+    let own_term = metrics.vote.leader_id.term;
+    let (term, leader, me) = match heard {
+        Some((term, successor)) if metrics.state.is_leader() && term > own_term => {
+            (term, Some(successor), false)
+        }
+        _ => (own_term, metrics.current_leader, metrics.state.is_leader()),
+    };
     let peer = leader.and_then(|leader| metrics.membership_config.get_node(&leader).cloned());
-    Leadership {
-        term: metrics.vote.leader_id.term,
-        leader,
-        leader_address: peer.map(|peer| peer.address),
-        me: metrics.state.is_leader(),
-    }
+    Leadership { term, leader, leader_address: peer.map(|peer| peer.address), me }
 }

@@ -277,16 +277,21 @@ fn deleted_and_created_again_and_again(story: &mut Story) -> [u32; 3] {
 fn a_namespace_that_is_deleted_and_created_again_and_again_loses_nothing_that_was_confirmed() {
     let _turn = turn();
     let (tell, told) = mpsc::channel();
-    for seed in first_seeds(4) {
+    let mut counts: Vec<[u32; 3]> = Vec::new();
+    // Not every seed has a refusal, so further seeds run until each outcome has occurred.
+    let required = first_seeds(4).count();
+    for seed in 1..=12 {
         let tell = tell.clone();
         Story::tell(
             seed,
             |_| {},
             move |story| tell.send(deleted_and_created_again_and_again(story)).unwrap(),
         );
+        counts.extend(told.try_iter());
+        let occurred = |outcome: usize| counts.iter().any(|counts| counts[outcome] > 0);
+        if counts.len() >= required && (0..3).all(occurred) {
+            return;
+        }
     }
-    drop(tell);
-    let counts: Vec<[u32; 3]> = told.iter().collect();
-    let met = |what: usize| counts.iter().any(|counts| counts[what] > 0);
-    assert!(met(0) && met(1) && met(2), "confirmed, refused, deleted: {counts:?}");
+    panic!("an outcome never occurred; confirmed, refused, deleted: {counts:?}");
 }

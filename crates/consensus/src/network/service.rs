@@ -110,7 +110,7 @@ impl raft_server::Raft for RaftService {
         let frame = request.into_inner();
         let group = self.group_of(&frame)?;
         let append = codec::decode_append(frame.data).map_err(malformed)?;
-        group.hear(append.vote.leader_id.term);
+        group.hear(append.vote.leader_id.term, append.vote.leader_id.voted_for);
         let previous = append.prev_log_id;
         let last = append.entries.last().map(|entry| entry.log_id).or(previous);
         let result = group.raft().append_entries(append).await.map_err(stopped)?;
@@ -212,7 +212,7 @@ fn requests(
             return None;
         }
         codec::decode_append(frame.data)
-            .inspect(|append| open.0.hear(append.vote.leader_id.term))
+            .inspect(|append| open.0.hear(append.vote.leader_id.term, append.vote.leader_id.voted_for))
             .inspect_err(|error| tracing::warn!(group = id, %error, "append not understood"))
             .ok()
     })

@@ -173,6 +173,7 @@ async fn an_install_leaves_what_was_received_for_a_later_one(machine: Machine) {
         // What is written of the group in between ends before that block.
         group.save_vote(b"vote".to_vec()).await.unwrap();
         append(&group, vec![entry(1, 51, 10)]).await.unwrap();
+        group.checkpoint(checkpoint(id(1, 51), &[], &[])).await.unwrap();
         group.purge(id(1, 51)).await.unwrap();
         if restarts {
             storage = machine.restart(storage, &small()).await;

@@ -7,8 +7,8 @@ use super::{
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, Applied, Batch, CommitSettle, Effect, Ended, Envelope, Machine, MessageOptions, Op, Origin,
-    Publish, Reply, SettleResult, Settlement, Shard, Start, SubscriptionView,
-    TopicConfig, TopicView, Verdict,
+    Publish, Reply, SettleResult, Settlement, Shard, Start, SubscriptionView, TopicConfig, TopicView,
+    Verdict,
 };
 use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,10 +9,10 @@ pub use driver::{Driver, Step};
 use bytes::{Bytes, BytesMut};
 use quorate_machine::block;
 use quorate_machine::{
-Backoff,    Answer, BlockSlice, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, Effect,
-    Envelope, GatheredBlock, KeptRun, LeaseRun, LooseBlock, Match, MessageOptions, NodeRecord, Op, Origin,
-    Publish, PublishRun, Publishes, Reply, Scan, ScatteredBlocks, SparseSearch, Start, SubscriptionConfig,
-    SubscriptionSetting, TopicConfig, TopicSetting,
+    Answer, Backoff, BlockSlice, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity,
+    Effect, Envelope, GatheredBlock, KeptRun, LeaseRun, LooseBlock, Match, MessageOptions, NodeRecord, Op,
+    Origin, Publish, PublishRun, Publishes, Reply, Scan, ScatteredBlocks, SparseSearch, Start,
+    SubscriptionConfig, SubscriptionSetting, TopicConfig, TopicSetting,
 };
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
@@ -115,7 +115,7 @@ pub fn configure_topic(topic: TopicName, config: TopicConfig) -> Op {
 
 /// The default settings, except that a failed message is ready again at once.
 pub fn without_backoff() -> SubscriptionConfig {
-SubscriptionConfig { backoff: Backoff::None, ..SubscriptionConfig::default() }
+    SubscriptionConfig { backoff: Backoff::None, ..SubscriptionConfig::default() }
 }
 
 pub fn create_subscription(name: &str, config: SubscriptionConfig) -> Op {

@@ -20,10 +20,8 @@ const LEASE_MS: u64 = 10_000;
 fn plain() -> (Driver, SessionId) {
     let (mut driver, session) = Driver::shard();
     driver.topic(session, "t");
-    let config = SubscriptionConfig {
-        lease_timeout: Duration::from_millis(LEASE_MS),
-        ..common::without_backoff()
-    };
+    let config =
+        SubscriptionConfig { lease_timeout: Duration::from_millis(LEASE_MS), ..common::without_backoff() };
     driver.done(session, common::create_subscription("s", config));
     driver.done(session, bind("t", "s", "a"));
     (driver, session)

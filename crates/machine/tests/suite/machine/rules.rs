@@ -117,8 +117,7 @@ fn rule_3_a_settle_under_another_session_is_refused() {
 fn rule_3_a_lease_that_timed_out_goes_to_another_consumer_and_its_settle_is_stale() {
     let (mut driver, session) = Driver::shard();
     driver.topic(session, "t");
-    let config =
-        SubscriptionConfig { lease_timeout: Duration::from_secs(5), ..common::without_backoff() };
+    let config = SubscriptionConfig { lease_timeout: Duration::from_secs(5), ..common::without_backoff() };
     driver.done(session, common::create_subscription("s", config));
     driver.done(session, bind("t", "s", "#"));
     let (slow, _) = driver.attach(session, 1, "s", 1);
