@@ -167,13 +167,21 @@ async fn move_acknowledges_only_what_was_stored(cluster: &Cluster) -> Result<()>
     Ok(())
 }
 
+/// Runs a command that must succeed.
+async fn succeed(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
+    let (code, said) = quorate(cluster, arguments).await?;
+    assert_eq!(code, Some(0), "{arguments:?}: {said:?}");
+    Ok(())
+}
+
 async fn configure_keeps_other_settings_and_asks_before_it_deletes(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     let topic = async || client.describe_topic("prices").await?.topic.context("no topic");
-    cluster.done(&["topic", "create", "prices", "--compact"]).await?;
-    cluster.done(&["publish", "prices", "7", "--key", "tea"]).await?;
-    cluster.done(&["topic", "configure", "prices", "--ttl", "5m"]).await?;
-    cluster.refused(&["topic", "configure", "prices", "--compact=false"], 1, "WOULD_DELETE_MESSAGES").await?;
+    succeed(cluster, &["topic", "create", "prices", "--compact"]).await?;
+    succeed(cluster, &["publish", "prices", "7", "--key", "tea"]).await?;
+    succeed(cluster, &["topic", "configure", "prices", "--ttl", "5m"]).await?;
+    let (code, said) = quorate(cluster, &["topic", "configure", "prices", "--compact=false"]).await?;
+    assert_eq!((code, &said[0]["error"]["code"]), (Some(1), &Value::from("WOULD_DELETE_MESSAGES")));
     let both = TopicConfig { compacted: true, ttl_ms: Some(300_000), ..Default::default() };
     assert_eq!((topic().await?.config, topic().await?.messages), (Some(both), 1));
     let (_, said) =
@@ -190,7 +198,7 @@ async fn subscription_is_configured_while_a_consumer_is_attached(cluster: &Clust
     let mut consumer = client.consume("jobs", ConsumerOptions::default()).await?;
     let configure = async |options: &str| {
         let command = format!("subscription configure jobs {options}");
-        cluster.done(&command.split(' ').collect::<Vec<_>>()).await
+        succeed(cluster, &command.split(' ').collect::<Vec<_>>()).await
     };
     configure("--max-attempts 1 --topic jobs --filter urgent").await?;
     let (_, described) = quorate(cluster, &["subscription", "describe", "jobs"]).await?;

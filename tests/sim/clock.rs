@@ -21,6 +21,12 @@ impl SimClock {
     pub(crate) fn jump(&self, ms: i64) {
         self.offset_ms.fetch_add(ms, Ordering::Relaxed);
     }
+
+    /// Gives this clock the time and the speed of another one.
+    pub(crate) fn synchronize_with(&self, other: &Self) {
+        self.offset_ms.store(other.offset_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.drift_ppm.store(other.drift_ppm.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
 }
 
 impl Clock for SimClock {

@@ -178,6 +178,10 @@ fn burden_leader(world: &mut World<'_>) -> bool {
         return false;
     }
     let Some(at) = world.shard_leader() else { return true };
+    // A leader does not hand over to a node whose clock is wrong.
+    for node in &world.cluster.nodes {
+        node.clock.synchronize_with(&world.cluster.node(at).clock);
+    }
     faults::burden(world, at, burden, true);
     let leads = move |world: &World<'_>| world.leads_shard(at).then(|| format!("{burden:?}"));
     let relieved = within(world, RECOVER_WITHIN, "a leader that alone is short does not hand over", leads);
