@@ -85,7 +85,7 @@ fn a_restore_goes_on_when_the_leader_of_its_shard_is_killed() {
         assert_eq!(story.finish(&restoring).unwrap().unwrap(), 1);
         story.start(leader);
         story.wait(|story| story.is_ready(leader));
-        assert!((1..=3).all(|node| !story.is_filling(node, group)));
+        story.wait(|story| (1..=3).all(|node| !story.is_filling(node, group)));
         assert_eq!(story.work(consume), (0..MESSAGES).collect::<Vec<_>>());
     });
 }

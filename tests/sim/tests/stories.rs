@@ -705,6 +705,10 @@ fn what_a_consumer_that_wants_a_few_messages_is_not_sent_counts_as_tried_by_nobo
         story.finish(&taking);
         let left = story.work(async |client: Client| {
             let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
+            // Its lease expired while the consumer held another message, so the third is delivered once more, alone.
+            let forgotten = consumer.next().await.unwrap().unwrap();
+            assert_eq!((forgotten.offset, forgotten.attempt), (2, 2));
+            forgotten.ack().await.unwrap();
             let delivery = consumer.next().await.unwrap().unwrap();
             (delivery.offset, delivery.attempt)
         });
