@@ -18,6 +18,7 @@ tests:
       - { series: 'quorate_group_term{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 3x200 }
       - { series: 'quorate_group_violations{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 0x200 }
       - { series: 'quorate_disk_low{namespace="q", job="quorate-peers", instance="a"}', values: 0x200 }
+      - { series: 'quorate_log_damaged_entries{namespace="q", job="quorate-peers", instance="a"}', values: 0x200 }
       - { series: 'quorate_disk_free_bytes{namespace="q", job="quorate-peers", instance="a"}', values: 10000000000x200 }
       - { series: 'quorate_memory_high{namespace="q", job="quorate-peers", instance="a"}', values: 0x200 }
       - { series: 'quorate_memory_used_bytes{namespace="q", job="quorate-peers", instance="a"}', values: 500x200 }
@@ -57,6 +58,7 @@ tests:
       - { series: 'quorate_group_term{job="q", instance="a", group="1"}', values: 0+1x200 }
       - { series: 'quorate_group_violations{job="q", instance="a", group="1"}', values: 1x200 }
       - { series: 'quorate_disk_low{job="q", instance="a"}', values: 1x200 }
+      - { series: 'quorate_log_damaged_entries{job="q", instance="a"}', values: 1x200 }
       - { series: 'quorate_disk_free_bytes{job="q", instance="a"}', values: 10000000000-10000000x200 }
       - { series: 'quorate_memory_high{job="q", instance="a"}', values: 1x200 }
       - { series: 'quorate_memory_used_bytes{job="q", instance="b"}', values: 990x200 }
@@ -89,6 +91,7 @@ tests:
           - { labels: '{alertname="QuorateLeadersChange"}', value: 1 }
           - { labels: '{alertname="QuorateLedgerMismatch"}', value: 1 }
           - { labels: '{alertname="QuorateDiskLow"}', value: 1 }
+          - { labels: '{alertname="QuorateLogDamaged"}', value: 1 }
           - { labels: '{alertname="QuorateMemoryHigh"}', value: 2 }
           - { labels: '{alertname="QuorateFsyncSlow"}', value: 1 }
           - { labels: '{alertname="QuorateConfirmSlow"}', value: 1 }
