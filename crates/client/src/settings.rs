@@ -149,7 +149,7 @@ impl TopicSettings {
     }
 }
 
-/// The settings of a new topic: those that were not set have their defaults.
+/// The settings of a new topic. Unset options have their defaults.
 impl From<TopicSettings> for v1::TopicConfig {
     fn from(settings: TopicSettings) -> Self {
         settings.config
@@ -236,7 +236,7 @@ impl SubscriptionSettings {
     }
 }
 
-/// The settings of a new subscription: those that were not set have their defaults.
+/// The settings of a new subscription. Unset options have their defaults.
 impl From<SubscriptionSettings> for v1::SubscriptionConfig {
     fn from(settings: SubscriptionSettings) -> Self {
         settings.config

@@ -267,7 +267,7 @@ async fn initialize(
     }
 }
 
-/// Follows who leads until the group's Raft ends, and reports why when it ended by itself.
+/// Tracks the leader until the group's Raft ends, and reports why when it ended by itself.
 async fn watch_leader(
     groups: Arc<Groups>,
     id: GroupId,

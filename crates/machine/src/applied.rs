@@ -1,4 +1,4 @@
-//! What applying a batch yields: answers for the proposers, effects for the node, and what became of messages.
+//! The result of applying a batch: answers for the proposers, effects for the node, and what became of messages.
 
 use crate::backup::ContentHash;
 use crate::ended::Ended;

@@ -4,7 +4,7 @@ use quorate_types::Limits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// What a message waits before it is delivered again, when its lease ended by a nack or by its timeout.
+/// How long a message waits before it is delivered again, when its lease ended by a nack or by its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Backoff {
     /// Nothing: it is ready at once.

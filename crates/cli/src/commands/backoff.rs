@@ -24,7 +24,7 @@ pub(super) fn parse(text: &str) -> Result<Backoff, String> {
     Ok(Backoff { kind: Some(kind) })
 }
 
-/// It, as it would be typed; `none` when there is none.
+/// Formats a backoff as it is typed on the command line, or as `none`.
 pub(super) fn show(backoff: Option<&Backoff>) -> String {
     let duration =
         |ms: u64| humantime::format_duration(Duration::from_millis(ms)).to_string().replace(' ', "");

@@ -91,7 +91,7 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
         ended = take(&args, &mut consumer, &publisher, &mut moved) => ended,
     };
     signals.exit_on_next();
-    // What is on its way is committed; the rest returns to the queue.
+    // Messages in flight are committed; the rest return to the queue.
     publisher.flush().await;
     // The target refused these messages. That is no failed attempt to process them.
     moved.held.iter().for_each(|delivery| drop(delivery.release()));

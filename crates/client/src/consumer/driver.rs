@@ -31,7 +31,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before a settle that met no majority is sent again.
 const SETTLE_RETRY: Duration = Duration::from_millis(200);
 
-/// What a consumer is made of.
+/// The parts of a consumer.
 pub(super) struct Parts {
     pub(super) client: Client,
     pub(super) options: ConsumerOptions,
@@ -216,7 +216,7 @@ impl Driver {
         });
     }
 
-    /// What was held is lost: it comes again under the next attachment.
+    /// The leases are lost: their messages are redelivered after the next attach.
     fn detached(&self) {
         self.parts.shared.settles().detach();
         self.parts.prefetched.release_all();

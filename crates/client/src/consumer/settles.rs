@@ -33,7 +33,7 @@ impl Pending {
 
     fn follows(&self, before: &Self) -> bool {
         self.position == before.position.wrapping_add(1)
-// A range has one outcome. The client's own settlements must not make those of the application look stale.
+// A range has one outcome. The client's own settlements must not make the application's settlements look stale.
 && self.told.is_some() == before.told.is_some()
             && (self.attempt, self.verdict, self.delay_ms, self.retried)
                 == (before.attempt, before.verdict, before.delay_ms, before.retried)

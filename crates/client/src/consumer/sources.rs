@@ -13,7 +13,7 @@ use tokio::sync::{Notify, oneshot, watch};
 /// What a consumer that does not say asks for, as the nodes have it.
 const CREDIT_DEFAULT: u32 = 1_000;
 
-/// What a consumer takes from one shard.
+/// A consumer's deliveries from one shard.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) attachment: watch::Receiver<Attachment>,

@@ -48,9 +48,9 @@ pub(crate) struct State {
     pub(crate) streams: usize,
     pub(crate) tricks: VecDeque<Trick>,
     pub(crate) settles: Vec<v1::Settle>,
-    /// What each next attachment is sent.
+    /// The responses for each following attachment.
     pub(crate) deliveries: VecDeque<v1::Deliveries>,
-    /// What is sent before the next settle or stop is answered.
+    /// The responses sent before the next settle or stop is answered.
     pub(crate) before_settled: Vec<v1::Deliveries>,
     pub(crate) attaches: Vec<v1::Attach>,
     pub(crate) refuse_attach: Option<Reason>,
