@@ -11,13 +11,13 @@ const REFUSAL: Duration = Duration::from_secs(50);
 /// The exit status of a node that cannot start.
 const CANNOT_START: Option<i32> = Some(4);
 
-/// Changes the log of a node that does not run, where the first message with `text` is.
+/// Changes the log of a node that does not run, at the first message with `text`. `change` gets the file up to the end of the text.
 fn damage(node: &Node, text: &str, change: impl Fn(&mut [u8])) -> Result<()> {
     for entry in std::fs::read_dir(node.directory.join("log"))? {
         let file = entry?.path();
         let mut bytes = std::fs::read(&file)?;
         if let Some(at) = bytes.windows(text.len()).position(|found| found == text.as_bytes()) {
-            change(&mut bytes[at..at + text.len()]);
+            change(&mut bytes[..at + text.len()]);
             return Ok(std::fs::write(&file, bytes)?);
         }
     }
@@ -31,10 +31,10 @@ async fn single_node_keeps_its_cluster_and_data_when_a_bit_flips() -> Result<()>
     let formed = cluster.status().await?.cluster_id;
     let confirmed = Arc::new(AtomicU64::new(0));
     let published = publish(&cluster.client(0)?, "orders", numbered("p", 200), &confirmed).await?;
-    // Damage in the very last write could not be told from a torn write.
+    // Damage in the last write before a crash would look like a torn write.
     cluster.topic("later").await?;
     cluster.nodes[0].kill().await?;
-    damage(&cluster.nodes[0], "p 000010", |bytes| bytes[0] ^= 1)?;
+    damage(&cluster.nodes[0], "p 000010", |bytes| bytes[bytes.len() - 1] ^= 1)?;
 
     cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
@@ -43,31 +43,71 @@ async fn single_node_keeps_its_cluster_and_data_when_a_bit_flips() -> Result<()>
     cluster.finish().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_node_that_nobody_can_repair_stops_and_is_recovered_without_what_is_damaged() -> Result<()> {
-    let mut cluster = Cluster::start(1).await?;
+/// A single node with 100 messages, the message "damaged message" in an entry of its own, and 100 more.
+async fn node_with_201_messages() -> Result<(Cluster, Vec<String>)> {
+    let cluster = Cluster::start(1).await?;
     cluster.topic("orders").await?;
-    let confirmed = Arc::new(AtomicU64::new(0));
-    let client = cluster.client(0)?;
-    let early = publish(&client, "orders", numbered("early", 100), &confirmed).await?;
-    publish(&client, "orders", vec!["damaged message".to_owned()], &confirmed).await?;
-    let late = publish(&client, "orders", numbered("late", 100), &confirmed).await?;
-    cluster.nodes[0].kill().await?;
-    damage(&cluster.nodes[0], "damaged message", |bytes| bytes.fill(0))?;
+    let (client, confirmed) = (cluster.client(0)?, Arc::new(AtomicU64::new(0)));
+    let parts = [numbered("early", 100), vec!["damaged message".to_owned()], numbered("late", 100)];
+    for part in parts.clone() {
+        publish(&client, "orders", part, &confirmed).await?;
+    }
+    Ok((cluster, parts.concat()))
+}
+
+/// Checks that the damaged node stops and names the remedy. Then recovers it, and checks that only the damaged message has lost its content.
+async fn recover_without_one_message(mut cluster: Cluster, mut payloads: Vec<String>) -> Result<()> {
+    let directory = cluster.nodes[0].directory.display().to_string();
+    let recover = ["cluster", "recover", "--data-dir", &directory];
+    let shown = run(&recover).await?;
+    ensure!(shown.code == Some(2) && shown.stdout.contains("1 log entries are damaged"), "{shown:?}");
 
     cluster.nodes[0].start()?;
-    let ended = cluster.nodes[0].wait(REFUSAL).await.context("it serves, or waits for ever")?;
+    let ended = cluster.nodes[0].wait(REFUSAL).await.context("it serves, or waits forever")?;
     let log = cluster.nodes[0].log();
     ensure!(ended.code() == CANNOT_START, "it ended with {ended}:\n{log}");
     ensure!(log.contains("quorate cluster recover"), "the error does not say what to do:\n{log}");
 
-    let directory = cluster.nodes[0].directory.display().to_string();
-    let recovered = run(&["cluster", "recover", "--data-dir", &directory, "--yes"]).await?;
+    let recovered = run(&[&recover[..], &["--yes"]].concat()).await?;
     ensure!(recovered.code == Some(0), "{recovered:?}");
     cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
-    consume(&cluster.client(0)?, "orders", 200).await?.check(&[early, late])?;
+    let (address, copy) =
+        (cluster.nodes[0].address(), cluster.directory()?.join("copy").display().to_string());
+    let copied = run(&["backup", "--all", "--file", &copy, "--nodes", &address]).await?;
+    ensure!(copied.code == Some(0), "{copied:?}");
+    let consumed =
+        run(&["consume", "orders", "--count", "201", "--output", "json", "--nodes", &address]).await?;
+    "quorate-content-lost".clone_into(&mut payloads[100]);
+    ensure!(consumed.stdout.lines().count() == payloads.len(), "{consumed:?}");
+    for (line, payload) in consumed.stdout.lines().zip(&payloads) {
+        ensure!(line.contains(payload), "expected {payload}, got {line}");
+    }
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_node_that_nobody_can_repair_stops_and_is_recovered_without_what_is_damaged() -> Result<()> {
+    let (mut cluster, payloads) = node_with_201_messages().await?;
+    cluster.nodes[0].kill().await?;
+    damage(&cluster.nodes[0], "damaged message", |bytes| {
+        bytes.iter_mut().rev().take(8).for_each(|byte| *byte = 0)
+    })?;
+    recover_without_one_message(cluster, payloads).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_with_a_destroyed_record_header_is_recovered() -> Result<()> {
+    let (mut cluster, payloads) = node_with_201_messages().await?;
+    // An orderly stop writes a checkpoint, which includes the operations of the destroyed entry.
+    cluster.nodes[0].terminate(REFUSAL).await?;
+    damage(&cluster.nodes[0], "damaged message", |bytes| {
+        // Each header repeats the salt of the segment, which the first header has at this place.
+        let salt = bytes[18..24].to_vec();
+        let header = bytes.windows(salt.len()).rposition(|found| found == salt).unwrap_or(0);
+        bytes[header..].fill(0);
+    })?;
+    recover_without_one_message(cluster, payloads).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -393,7 +393,7 @@ impl Group {
     }
 }
 
-fn members_of(membership: &Membership) -> Members {
+pub(crate) fn members_of(membership: &Membership) -> Members {
     Members {
         voters: membership.voter_ids().collect(),
         learners: membership.learner_ids().collect(),

@@ -8,117 +8,116 @@ use crate::codec;
 use crate::error::StartError;
 use crate::type_config::{LeaderId, Membership, Payload, Vote};
 use bytes::Bytes;
-use quorate_machine::{Batch, Machine, entry};
+use quorate_machine::{Machine, entry};
 use quorate_storage::{DamagedEntry, GroupStorage, Record, Storage, StorageError};
-use quorate_types::{GroupId, LogId, Millis, Voter};
+use quorate_types::{GroupId, LogId, Voter};
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 
-/// How many entries are read in search of the newest one with a time. Entries of Raft itself have none.
-const SEARCH_ENTRIES: u64 = 64;
-
-/// A group of which a disk has a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeldGroup {
-    /// Which one.
-    pub id: GroupId,
-    /// Its last entry on this disk, committed or not. All of it becomes committed.
-    pub last: LogId,
-    /// The log time of the newest entries. `None` if no entry has one.
-    pub written: Option<Millis>,
+/// The plan for the recovery of one group from a salvaged storage. Only [`GroupRecovery::run`] writes to the disk.
+pub struct GroupRecovery {
+    /// Index of the last entry that is kept, committed or not. All kept entries become committed.
+    pub last_index: u64,
+    /// Number of kept entries whose messages have lost their content.
+    pub damaged_entries: u64,
+    /// Number of entries after the kept ones.
+    pub cut_entries: u64,
+    storage: Storage,
+    group: GroupStorage,
+    /// The bytes that are written in the place of damaged entries.
+    replacements: Vec<(DamagedEntry, Bytes)>,
 }
 
-/// The groups of which this disk has anything to recover, by id.
-///
-/// # Errors
-/// When the log cannot be read.
-pub async fn held_groups(storage: &Storage) -> Result<Vec<HeldGroup>, StorageError> {
-    let mut held = Vec::new();
-    for id in storage.groups() {
+impl GroupRecovery {
+    /// Reads the whole log of a group, of which the salvage has cut off `cut_entries`. `None` if nothing of the log is left.
+    ///
+    /// A damaged entry keeps its operations, and loses only the content of its messages. If operations are lost that the checkpoint does
+    /// not include, the log ends before them. Later operations would run on another state, and could settle the wrong messages.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub async fn plan(
+        storage: &Storage,
+        id: GroupId,
+        cut_entries: u64,
+    ) -> Result<Option<Self>, StorageError> {
         let group = storage.group(id);
-        if let Some(last) = group.last() {
-            held.push(HeldGroup { id, last, written: written(&group, last).await? });
+        let Some(last) = group.last() else { return Ok(None) };
+        group.verify_after(None).await?;
+        let (mut last_index, mut damaged_entries, mut replacements) = (last.index, 0, Vec::new());
+        for damaged in storage.damaged().into_iter().filter(|damaged| damaged.group == id) {
+            if let Some(bytes) = storage.corrected(&damaged).await? {
+                replacements.push((damaged, bytes));
+                continue;
+            }
+            // A salvaged log begins after the checkpoint.
+            let bytes = if damaged.id.index < group.first() {
+                Some(entry::lost())
+            } else {
+                storage.remains(&damaged).await?.and_then(|remains| entry::with_lost_block(&remains))
+            };
+            let Some(bytes) = bytes else {
+                let Some(before) = damaged.id.index.checked_sub(1) else { return Ok(None) };
+                last_index = before;
+                break;
+            };
+            damaged_entries += 1;
+            replacements.push((damaged, bytes));
         }
+        let (storage, cut_entries) = (storage.clone(), cut_entries + last.index - last_index);
+        Ok(Some(Self { last_index, damaged_entries, cut_entries, storage, group, replacements }))
     }
-    Ok(held)
-}
 
-async fn written(group: &GroupStorage, last: LogId) -> Result<Option<Millis>, StorageError> {
-    for index in (last.index.saturating_sub(SEARCH_ENTRIES)..=last.index).rev() {
-        let batch = group.readable_entry(index).await?.and_then(|record| codec::batch_of(record.bytes));
-        if let Some(stamp) = batch.and_then(|bytes| entry::stamp_of(&bytes).ok()) {
-            return Ok(Some(stamp));
+    /// The state of the group after its last kept entry.
+    ///
+    /// # Errors
+    /// When rows or entries cannot be read.
+    pub async fn newest_state(&self) -> Result<Machine, StartError> {
+        let id = self.group.id();
+        let unreadable = |source| StartError::Storage { group: id, source };
+        let recovered = self.group.recovered().await.map_err(unreadable)?;
+        let mut machine = match recovered.applied {
+            None => Machine::new(id),
+            Some(_) => {
+                let rows = recovered.rows.into_iter().map(|row| (row.key, row.value));
+                Machine::load(id, rows).map_err(|source| StartError::Machine { group: id, source })?
+            }
+        };
+        for index in self.group.first()..=self.last_index {
+            let record = self.group.readable_entry(index).await.map_err(unreadable)?;
+            let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == index);
+            let replaced = replaced.map(|(damaged, bytes)| (damaged.id, bytes.clone()));
+            let Some((at, bytes)) = record.map(|record| (record.id, record.bytes)).or(replaced) else {
+                break;
+            };
+            match codec::batch_of(bytes).and_then(|bytes| entry::decode(bytes).ok()) {
+                Some(batch) => drop(machine.apply(at, &batch)),
+                None => machine.skip(at),
+            }
         }
+        Ok(machine)
     }
-    Ok(None)
-}
 
-/// The entries of which this disk has only damaged bytes. Reads the whole log.
-///
-/// # Errors
-/// When the disk fails.
-pub async fn damaged_entries(storage: &Storage) -> Result<Vec<DamagedEntry>, StorageError> {
-    for id in storage.groups() {
-        storage.group(id).verify_after(None).await?;
-    }
-    let mut damaged = Vec::new();
-    for entry in storage.damaged() {
-        // One flipped bit is no loss.
-        if !storage.correct(&entry).await? {
-            damaged.push(entry);
+    /// Carries out the plan, and makes `me` the only voter. Durable on return. The salvage must have been accepted.
+    ///
+    /// # Errors
+    /// When the disk refuses.
+    pub async fn run(self, me: Voter) -> Result<(), StorageError> {
+        for (damaged, bytes) in self.replacements {
+            self.storage.replace(&damaged, bytes).await?;
         }
+        self.group.truncate_after(Some(self.last_index)).await?;
+        // New replicas begin with this snapshot, because the entries before it cannot be applied again.
+        self.group.purge_to_checkpoint().await?;
+        make_only_voter(&self.group, me).await
     }
-    Ok(damaged)
-}
-
-/// Gives up the messages of a damaged entry. Its operations stay if they can still be read: without them, all later operations of the same
-/// sessions would be refused. The storage must be opened anew afterwards.
-///
-/// # Errors
-/// When the disk refuses.
-pub async fn give_up(storage: &Storage, damaged: &DamagedEntry) -> Result<(), StorageError> {
-    let batch = storage.remains(damaged).await?.and_then(codec::batch_of);
-    let batch = batch.and_then(|bytes| entry::decode(bytes).ok());
-    let (blank, _) = codec::encode_payload(&Payload::Blank);
-    let bytes = batch.map_or(blank, |batch| entry::encode(&Batch { block: Bytes::new(), ..batch }));
-    storage.give_up(damaged, bytes).await
-}
-
-/// The state of a group after the last entry on this disk, as it will be when [`make_only_voter`] has made all entries committed.
-///
-/// # Errors
-/// When rows or entries cannot be read.
-pub async fn newest_state(group: &GroupStorage) -> Result<Machine, StartError> {
-    let id = group.id();
-    let unreadable = |source| StartError::Storage { group: id, source };
-    let recovered = group.recovered().await.map_err(unreadable)?;
-    let mut machine = match recovered.applied {
-        None => Machine::new(id),
-        Some(_) => {
-            let rows = recovered.rows.into_iter().map(|row| (row.key, row.value));
-            Machine::load(id, rows).map_err(|source| StartError::Machine { group: id, source })?
-        }
-    };
-    let first = machine.applied().map_or(0, |applied| applied.index + 1).max(group.first());
-    for index in first..group.last().map_or(0, |last| last.index + 1) {
-        // A damaged entry is left out.
-        let Some(record) = group.readable_entry(index).await.map_err(unreadable)? else { continue };
-        match codec::batch_of(record.bytes).and_then(|bytes| entry::decode(bytes).ok()) {
-            Some(batch) => drop(machine.apply(record.id, &batch)),
-            None => machine.skip(record.id),
-        }
-    }
-    Ok(machine)
 }
 
 /// Makes `me` the only voter of a group on the disk of this stopped node. Durable on return, and may be repeated.
 ///
 /// The change is an entry after the last one, in a term that no former voter has seen. When the node starts, it elects itself and
 /// commits all entries that the disk has.
-///
-/// # Errors
-/// When the disk refuses.
-pub async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageError> {
+async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageError> {
     let last = group.last();
     let voted = group.vote().and_then(|vote| codec::decode_vote(vote.into()).ok());
     let seen = voted.map_or(0, |vote| vote.leader_id.term).max(last.map_or(0, |last| last.term));

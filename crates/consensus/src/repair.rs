@@ -7,35 +7,63 @@
 //! A group starts only when everything after its checkpoint is whole: those entries may not be committed, and a leader that cannot read
 //! them could neither commit nor replace them. Before the checkpoint all entries are committed, so the group runs during the repair,
 //! and only reads of the damaged entry wait.
+//!
+//! If no replica has the entry, the node tries these in turn: it purges an entry that it has applied, installs a snapshot, corrects a
+//! flipped bit, or cuts off an entry that was never committed. If none of them applies, the node stops.
 
 use crate::codec;
 use crate::error::Failure;
+use crate::group::members_of;
 use crate::network::{ask_for_entry, ask_for_snapshot};
 use crate::registry::Groups;
+use crate::status::Members;
 use crate::type_config::{Membership, Payload};
 use quorate_storage::{DamagedEntry, FoundEntry, StorageError};
-use quorate_types::{GroupId, LogId, Voter};
+use quorate_types::{GroupId, LogId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Time between two attempts to find an entry that no replica had, or whose replicas did not answer.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// How long an entry must be irreparable before the node stops. Within this time a new leader replaces an uncommitted entry, and a
+/// checkpoint releases a block that is not needed any more.
+const STOP_AFTER: Duration = Duration::from_secs(10);
+
+/// The result of one attempt to repair an entry.
+enum Attempt {
+    Repaired,
+    /// Another attempt may succeed.
+    Pending,
+    /// All voters have answered, and none of them can help.
+    Irreparable,
+}
 
 /// Repairs damaged entries until the storage stops or the registry is dropped.
 pub(crate) async fn run(groups: Weak<Groups>) {
     let Some(mut damage) = groups.upgrade().map(|groups| groups.storage().damage()) else { return };
+    let mut irreparable_since = BTreeMap::new();
     loop {
         damage.mark_unchanged();
         let Some(all) = groups.upgrade() else { return };
+        let earlier = std::mem::take(&mut irreparable_since);
         let mut remaining = 0;
         for entry in all.storage().damaged() {
+            let (group, index) = (entry.group, entry.id.index);
             match repair(&all, &entry).await {
-                Ok(true) => {}
-                Ok(false) => remaining += 1,
+                Ok(Attempt::Repaired) => continue,
+                Ok(Attempt::Pending) => {}
+                Ok(Attempt::Irreparable) => {
+                    let since = earlier.get(&(group, index)).copied().unwrap_or_else(Instant::now);
+                    if since.elapsed() >= STOP_AFTER {
+                        return all.fail(Failure::Irreparable { group, index });
+                    }
+                    irreparable_since.insert((group, index), since);
+                }
                 Err(_) => return,
             }
+            remaining += 1;
         }
         drop(all);
         if remaining > 0 {
@@ -78,72 +106,81 @@ fn is_after(index: u64, applied: Option<LogId>) -> bool {
     applied.is_none_or(|applied| applied.index < index)
 }
 
-/// Gets the bytes of an entry from another replica and writes them again. Returns false if that is to be tried once more.
-async fn repair(groups: &Arc<Groups>, entry: &DamagedEntry) -> Result<bool, StorageError> {
-    let voters = voters(groups, entry.group).await?;
-    if voters.keys().eq([&groups.peers().me()]) {
-        let repaired = groups.storage().correct(entry).await?;
-        if !repaired {
-            groups.fail(Failure::Irreparable { group: entry.group, index: entry.id.index });
-        }
-        return Ok(repaired);
-    }
-    let (mut others, mut absent, mut purged) = (0, 0, Vec::new());
-    for (voter, address) in voters.iter().filter(|(voter, _)| **voter != groups.peers().me()) {
-        others += 1;
-        match ask_for_entry(groups.peers(), *voter, address, entry).await {
-            Ok(FoundEntry::Whole(bytes)) => {
-                if groups.storage().repair(entry, bytes).await? {
-                    tracing::info!(group = %entry.group, index = entry.id.index, from = %voter, "a damaged entry was repaired");
-                    return Ok(true);
-                }
+/// Gets the bytes of an entry from another replica and writes them again, or tries what the module's description lists.
+async fn repair(groups: &Arc<Groups>, entry: &DamagedEntry) -> Result<Attempt, StorageError> {
+    let (group, index) = (entry.group, entry.id.index);
+    let mut members = members(groups, group).await?;
+    let is_known = !members.addresses.is_empty();
+    members.addresses.remove(&groups.peers().me());
+    // The answers of the other voters; `None` for a voter that did not answer.
+    let (mut answers, mut purged) = (Vec::new(), Vec::new());
+    for (member, address) in &members.addresses {
+        let answer = ask_for_entry(groups.peers(), *member, address, entry).await;
+        match &answer {
+            Ok(FoundEntry::Whole(bytes)) if groups.storage().repair(entry, bytes.clone()).await? => {
+                tracing::info!(%group, index, from = %member, "a damaged entry was repaired");
+                return Ok(Attempt::Repaired);
             }
-            Ok(FoundEntry::Absent) => absent += 1,
-            Ok(FoundEntry::Purged) => purged.push((voter, address)),
-            Ok(FoundEntry::Damaged) => {}
-            Err(error) => tracing::debug!(%voter, %error, "a damaged entry was not looked for"),
+            Ok(FoundEntry::Purged) => purged.push((member, address)),
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%member, %error, "a member did not answer a request for an entry"),
+        }
+        if members.voters.contains(member) {
+            answers.push(answer.ok());
         }
     }
-    let storage = groups.storage().group(entry.group);
-    if !is_waiting(groups, entry.group).await {
-        // The entry is committed. If the others have purged it, this replica does the same after its next snapshot.
-        return Ok(false);
-    }
-    let (applied, _) = storage.progress().await;
-    if !is_after(entry.id.index, applied) {
-        if !purged.is_empty() && entry.id.index == storage.first() {
-            // The rows here are newer, and nobody needs the entry.
-            storage.purge(entry.id).await?;
-        }
-        return Ok(false);
-    }
-    for (voter, address) in purged {
-        match ask_for_snapshot(groups.peers(), *voter, address, entry.group).await {
-            Ok(()) => return Ok(true),
-            Err(error) => tracing::debug!(%voter, %error, "no snapshot came"),
+    purge_if_applied(groups, entry).await?;
+    let storage = groups.storage().group(group);
+    let blocks_start = is_waiting(groups, group).await && is_after(index, storage.progress().await.0);
+    for (member, address) in purged.iter().filter(|_| blocks_start) {
+        match ask_for_snapshot(groups.peers(), **member, address, group).await {
+            Ok(()) => return Ok(Attempt::Repaired),
+            Err(error) => tracing::debug!(%member, %error, "a member did not send a snapshot"),
         }
     }
-    // This replica may be one of the majority that confirmed the entry. So only when no other voter has had it was it never
-    // confirmed. And no leader then counts on this replica for it.
-    if others > 0 && absent == others {
-        tracing::warn!(group = %entry.group, index = entry.id.index, "a damaged entry was never committed: it is cut off");
-        storage.truncate_after(entry.id.index.checked_sub(1)).await?;
-        return Ok(true);
+    // A member that has purged the entry is ahead of this replica, which will not need the entry either.
+    if !is_known || !purged.is_empty() || answers.contains(&None) {
+        return Ok(Attempt::Pending);
     }
-    Ok(false)
+    // This replica may be one of the majority that confirmed the entry, unless no other voter has ever had it.
+    let never_committed = !answers.is_empty() && answers.iter().flatten().all(|a| *a == FoundEntry::Absent);
+    if blocks_start && never_committed {
+        tracing::warn!(%group, index, "a damaged entry was never committed: it is cut off");
+        storage.truncate_after(index.checked_sub(1)).await?;
+        return Ok(Attempt::Repaired);
+    }
+    let Some(corrected) = groups.storage().corrected(entry).await? else { return Ok(Attempt::Irreparable) };
+    tracing::warn!(%group, index, "no replica has a damaged entry: its flipped bit is corrected");
+    groups.storage().repair(entry, corrected).await?;
+    Ok(Attempt::Repaired)
 }
 
-/// The voters of a group and their peer addresses, by what this node knows. The group need not run.
-async fn voters(groups: &Groups, id: GroupId) -> Result<BTreeMap<Voter, String>, StorageError> {
+/// Begins to purge the log through an entry that this replica has applied, so that Raft never reads it. The entry stays damaged if messages
+/// in it are still needed.
+async fn purge_if_applied(groups: &Groups, entry: &DamagedEntry) -> Result<(), StorageError> {
+    let (storage, index) = (groups.storage().group(entry.group), entry.id.index);
+    if index < storage.first() || is_after(index, storage.progress().await.0) {
+        return Ok(());
+    }
+    if let Some(group) = groups.get(entry.group) {
+        // Raft purges only what a snapshot covers, so the first attempt starts the snapshot and a later one purges. Both calls fail only
+        // when Raft has ended.
+        let raft = group.raft();
+        if raft.watch_snapshot_progress().get().is_some_and(|snapshot| snapshot.index >= index) {
+            drop(raft.trigger().purge_log(index).await);
+        } else {
+            drop(raft.trigger().snapshot().await);
+        }
+    } else if let Some(_no_start) = groups.prevent_start(entry.group).await {
+        storage.purge_to_checkpoint().await?;
+    }
+    Ok(())
+}
+
+/// The members of a group, by what this node knows. The group need not run.
+async fn members(groups: &Groups, id: GroupId) -> Result<Members, StorageError> {
     if let Some(group) = groups.get(id) {
-        let members = group.members();
-        let is_voter = |voter: &Voter| members.voters.contains(voter);
-        return Ok(members
-            .addresses
-            .iter()
-            .filter(|(voter, _)| is_voter(voter))
-            .map(|(v, a)| (*v, a.clone()))
-            .collect());
+        return Ok(group.members());
     }
     let storage = groups.storage().group(id);
     let (applied, meta) = storage.progress().await;
@@ -157,9 +194,9 @@ async fn voters(groups: &Groups, id: GroupId) -> Result<BTreeMap<Voter, String>,
             membership = Some(newer);
         }
     }
-    let known = groups.first_voters(id);
-    Ok(membership.map_or(known, |membership| {
-        let address = |voter: Voter| Some((voter, membership.get_node(&voter)?.address.clone()));
-        membership.voter_ids().filter_map(address).collect()
-    }))
+    if let Some(membership) = membership {
+        return Ok(members_of(&membership));
+    }
+    let addresses = groups.first_voters(id);
+    Ok(Members { voters: addresses.keys().copied().collect(), addresses, ..Members::default() })
 }

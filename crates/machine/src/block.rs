@@ -13,6 +13,8 @@ use thiserror::Error;
 
 const HEADER_BYTES: usize = 8;
 const END_BYTES: usize = 4;
+/// How a lost block begins. No fragment begins with zeros.
+pub(crate) const LOST: &[u8] = &[0; HEADER_BYTES];
 
 /// A block that is not what [`append_fragment`] writes, or a place that is not in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -29,6 +31,12 @@ pub enum BlockError {
         /// How many.
         missing: u32,
     },
+}
+
+/// Whether the recovery of a cluster has given up the messages of this block. The state still refers to them.
+#[must_use]
+pub fn is_lost(block: &[u8]) -> bool {
+    block.starts_with(LOST)
 }
 
 /// The messages of one publish, encoded.

@@ -368,6 +368,17 @@ impl GroupStorage {
         snapshot::remove(&*self.shared.disk, self.id, Some(snapshot.last)).await
     }
 
+    /// Writes the last checkpoint as a snapshot, and purges the log up to it. Durable on return. Only for a group that is not running.
+    ///
+    /// # Errors
+    /// Only fatal ones.
+    pub async fn purge_to_checkpoint(&self) -> Result<(), StorageError> {
+        let Recovered { applied, meta, rows } = self.recovered().await?;
+        let Some((applied, meta)) = applied.zip(meta) else { return Ok(()) };
+        self.write_snapshot(meta, applied, rows).await?;
+        self.purge(applied).await
+    }
+
     /// The newest snapshot file that can be read.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use crate::error::{OpenError, StorageError, io};
 use crate::file::{self, remove_if_there};
 use crate::ledger::{self, Ledger, LedgerError};
 use crate::left::{self, AllLeft};
-use crate::log::{DAMAGED, Log, Replay, record::Kind, replay};
+use crate::log::{DAMAGED, Log, Replay, record::Kind, replay, salvage};
 use crate::options::StorageOptions;
 use crate::snapshot::{self, StoredSnapshot};
 use crate::storage::STORE_BROKEN;
@@ -76,16 +76,7 @@ pub(crate) async fn open(
     refuse_damaged(disk).await?;
     let left = left::read(&**disk).await?;
     let mut log = replay(disk, &options).await?;
-    let (store, rows) = match open_store(disk, opener, &log).await? {
-        Found::Usable(store, rows) => (store, rows),
-        Found::HalfRebuilt(store) => rebuild(disk, store, &log).await?,
-        Found::Unusable => {
-            check_room(&**disk).await?;
-            opener.set_aside().await.map_err(StorageError::from)?;
-            let store = opener.open().await.map_err(StorageError::from)?;
-            rebuild(disk, store, &log).await?
-        }
-    };
+    let (store, rows) = open_rows(disk, opener, &log).await?;
     remove_strays(&**disk, &log, &rows).await?;
     for (group, (ledger, alive)) in &rows.ledgers {
         if rows.removed.contains(group) {
@@ -115,6 +106,47 @@ pub(crate) async fn open(
     }
     let ledgers = rows.ledgers.into_iter().map(|(group, (ledger, _))| (group, ledger)).collect();
     Ok(Opened { store, log, ledgers, removed: rows.removed, left })
+}
+
+/// Opens what is left of a damaged data directory. Also returns how many entries of each group's log had to be left out.
+pub(crate) async fn open_salvaged(
+    disk: &Arc<dyn Disk>,
+    opener: &dyn OpenStore,
+) -> Result<(Opened, BTreeMap<GroupId, u64>), OpenError> {
+    snapshot::prepare(&**disk).await?;
+    let mut log = salvage(&**disk).await?;
+    let (store, rows) = open_rows(disk, opener, &log).await?;
+    // The next start of the node finishes their removal.
+    rows.removed.iter().for_each(|group| log.forget(*group));
+    let groups: BTreeSet<GroupId> = log.groups().chain(rows.ledgers.keys().copied()).collect();
+    let (mut cut, nothing) = (BTreeMap::new(), Default::default());
+    for group in groups {
+        let (ledger, alive) = rows.ledgers.get(&group).unwrap_or(&nothing);
+        cut.insert(group, log.keep_usable(group, ledger.applied, alive));
+        log.settle(group, ledger.applied, alive);
+    }
+    log.finish()?;
+    let log = Log::start(Arc::clone(disk), StorageOptions::default(), log);
+    let ledgers = rows.ledgers.into_iter().map(|(group, (ledger, _))| (group, ledger)).collect();
+    Ok((Opened { store, log, ledgers, removed: Vec::new(), left: AllLeft::new() }, cut))
+}
+
+/// Opens the row store, and rebuilds it if it cannot be used.
+async fn open_rows(
+    disk: &Arc<dyn Disk>,
+    opener: &dyn OpenStore,
+    log: &Replay,
+) -> Result<(Arc<dyn Store>, Rows), OpenError> {
+    match open_store(disk, opener, log).await? {
+        Found::Usable(store, rows) => Ok((store, rows)),
+        Found::HalfRebuilt(store) => rebuild(disk, store, log).await,
+        Found::Unusable => {
+            check_room(&**disk).await?;
+            opener.set_aside().await.map_err(StorageError::from)?;
+            let store = opener.open().await.map_err(StorageError::from)?;
+            rebuild(disk, store, log).await
+        }
+    }
 }
 
 /// What was found damaged stays so, also where a replay would not look.

@@ -7,7 +7,7 @@ use crate::group_storage::GroupStorage;
 use crate::ledger::{self, Ledger};
 use crate::left::{self, AllLeft, LEFT};
 use crate::log::{self, DAMAGED, DamagedEntry, FoundEntry, Log, UNSYNCED, record::Kind};
-use crate::open;
+use crate::open::{self, Opened};
 use crate::options::StorageOptions;
 use crate::snapshot;
 use crate::stats::StorageStats;
@@ -108,15 +108,42 @@ impl Storage {
         options: StorageOptions,
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         // Boxed, so that nobody who calls it compiles all of it once more.
-        Box::pin(Self::read(disk, store, options))
+        Box::pin(async move {
+            let opened = open::open(&disk, &*store, options).await?;
+            Self::new(disk, store, opened).await
+        })
     }
 
-    async fn read(
+    /// Opens what is left of a data directory, also one that [`Storage::open`] refuses as damaged. Only for the recovery of a cluster,
+    /// because votes and confirmed entries may be forgotten.
+    ///
+    /// Each group's log begins after its checkpoint, and ends before the first entry that is missing. The second result is the number of
+    /// entries that this leaves out, by group. Missing blocks are reported by [`Storage::damaged`]. The caller must not append or replace
+    /// anything before [`Storage::accept_salvage`]. Until then, later starts find the directory as damaged as it was.
+    ///
+    /// # Errors
+    /// [`OpenError`] when the disk fails, or when a group has lost both its rows and its snapshot.
+    pub fn salvage(
         disk: Arc<dyn Disk>,
         store: Arc<dyn OpenStore>,
-        options: StorageOptions,
-    ) -> Result<Self, OpenError> {
-        let opened = open::open(&disk, &*store, options).await?;
+    ) -> BoxFuture<'static, Result<(Self, BTreeMap<GroupId, u64>), OpenError>> {
+        Box::pin(async move {
+            let (opened, cut) = open::open_salvaged(&disk, &*store).await?;
+            Ok((Self::new(disk, store, opened).await?, cut))
+        })
+    }
+
+    /// Accepts the losses of [`Storage::salvage`], and forgets the votes of groups that have left this disk. Durable on return. The
+    /// directory can be opened again when each missing block has been replaced.
+    ///
+    /// # Errors
+    /// When the disk refuses.
+    pub async fn accept_salvage(&self) -> Result<(), StorageError> {
+        left::write(&*self.shared.disk, &AllLeft::new()).await?;
+        self.shared.log.accept_salvage().await
+    }
+
+    async fn new(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>, opened: Opened) -> Result<Self, OpenError> {
         let share = |(group, ledger)| (group, Arc::new(AsyncMutex::new(ledger)));
         let ledgers = opened.ledgers.into_iter().map(share).collect();
         let shared = Shared {
@@ -235,18 +262,18 @@ impl Storage {
         self.shared.log.repair(entry, bytes).await
     }
 
-    /// Writes a damaged entry once more, if only one of its bits has flipped. Durable on return. Returns false if more is wrong.
+    /// The original bytes of a damaged entry, if only one of its bits has flipped. `None` if more is wrong.
     ///
     /// Larger damage can be mistaken for a flipped bit, once in 2^32 for each bit of the entry. So this is for entries that no other
     /// replica can repair.
     ///
     /// # Errors
     /// Only fatal ones.
-    pub async fn correct(&self, entry: &DamagedEntry) -> Result<bool, StorageError> {
-        self.shared.log.correct(entry).await
+    pub async fn corrected(&self, entry: &DamagedEntry) -> Result<Option<Bytes>, StorageError> {
+        self.shared.log.corrected(entry).await
     }
 
-    /// The bytes that the disk has in the place of a damaged entry, right or wrong. `None` if it cannot read them.
+    /// The bytes that the disk has in the place of a damaged entry, with zeros for unreadable pages. `None` if its file is missing.
     ///
     /// # Errors
     /// Only fatal ones.
@@ -254,13 +281,13 @@ impl Storage {
         self.shared.log.remains(entry).await
     }
 
-    /// Gives up a damaged entry, and writes `bytes` in its place. Durable on return. The storage must be opened anew before the entry is
-    /// read. Only for the recovery of a cluster: no other replica may have the entry.
+    /// Writes `bytes` in the place of a damaged entry, whether or not they are the original ones. Durable on return. Only for the recovery
+    /// of a cluster: no other replica may have the entry.
     ///
     /// # Errors
     /// Only fatal ones.
-    pub async fn give_up(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<(), StorageError> {
-        self.shared.log.give_up(entry, bytes).await
+    pub async fn replace(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<(), StorageError> {
+        self.shared.log.replace(entry, bytes).await
     }
 
     /// Looks for an entry that is damaged on another node. Needs no running replica, and does not wait if the entry is damaged here, too.

@@ -57,18 +57,22 @@ pub(super) fn begin(world: &mut World<'_>, kind: Kind, rng: &mut Rng) -> Option<
     Some(format!("{host}: {what}"))
 }
 
-/// Damages a closed segment of a node that continues to run.
+/// Damages a closed segment of a node that continues to run. A sector may also be lost in the last write of its log.
 pub(super) fn begin_late(world: &mut World<'_>, kind: Kind, rng: &mut Rng) -> Option<String> {
     let at = world.frail().or_else(|| rng.pick(&world.up()))?;
     let files = world.cluster.node(at).disk.files();
     let mut segments: Vec<_> = files.into_iter().filter(|(path, ..)| path.ends_with(".seg")).collect();
     segments.sort();
-    // The newest one is read at the next start, and an unreadable header there costs the node its vote.
-    segments.pop();
-    let (path, len, _) = segments.get(rng.index(segments.len()))?.clone();
+    let (newest, _, last_write) = segments.pop()?;
+    let (path, offset) = if kind == Kind::LostSector && rng.below(4) == 0 {
+        (newest, last_write)
+    } else {
+        let (path, len, _) = segments.get(rng.index(segments.len()))?.clone();
+        (path, rng.below(len))
+    };
     world.impair(at)?;
     world.corrupt(at);
-    let (offset, node) = (rng.below(len), world.cluster.node(at));
+    let node = world.cluster.node(at);
     if kind == Kind::LostSector {
         node.disk.lose_sector(&path, offset).ok()?;
         return Some(format!("{}: a sector of {path} at {offset} is lost", node.host));

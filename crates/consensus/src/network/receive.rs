@@ -38,6 +38,8 @@ pub(super) enum ReceiveError {
     Ended,
     #[error("the snapshot came incomplete: {0}")]
     Incomplete(&'static str),
+    #[error("the snapshot is not newer than the state of this replica")]
+    Outdated,
     #[error("a block cannot be stored: {0}")]
     Storage(#[from] StorageError),
     #[error("the replica is stopping")]
@@ -55,6 +57,7 @@ impl From<ReceiveError> for Status {
             }
             ReceiveError::Stalled
             | ReceiveError::Ended
+            | ReceiveError::Outdated
             | ReceiveError::Storage(_)
             | ReceiveError::Stopped => Self::unavailable(error.to_string()),
         }
@@ -117,6 +120,10 @@ impl Receiver {
                 let _no_start = groups.prevent_start(storage.id()).await.ok_or(ReceiveError::Stopped)?;
                 let last = meta.last_log_id.as_ref().map(log_id);
                 let last = last.ok_or(ReceiveError::Incomplete("it is as of no entry"))?;
+                // An older snapshot would take back committed entries. openraft makes this check for a running replica.
+                if storage.progress().await.0.is_some_and(|applied| last.index <= applied.index) {
+                    return Err(ReceiveError::Outdated);
+                }
                 storage.install(codec::encode_snapshot_meta(&meta), last, rows, live).await?;
                 tracing::info!(group = %storage.id(), %last, "a snapshot replaces what is damaged");
                 storage.vote().map_or(Ok(vote), |own| Ok(codec::decode_vote(own.into())?))

@@ -1,7 +1,11 @@
 //! Damaged entries of the log come back from any replica that has them.
 
 use crate::support::batch::{self, stored};
-use crate::support::{Cluster, Publisher, TestNode, until};
+use crate::support::{CLUSTER, Cluster, GROUP, Publisher, TestNode, address, until, voter};
+use futures::{StreamExt, stream};
+use quorate_wire::peer::raft_client::RaftClient;
+use quorate_wire::peer::{Link, SnapshotEnd, SnapshotFrame, SnapshotHeader, snapshot_frame::Frame};
+use quorate_wire::{ChannelOptions, Connect, member};
 use std::time::Duration;
 
 /// The content of a message that is found nowhere else.
@@ -130,4 +134,79 @@ async fn what_the_others_have_purged_comes_by_snapshot_before_the_group_starts()
     .await;
     cluster.boot(away).await;
     check_whole(&cluster, &entries).await;
+}
+
+/// Kills all nodes, damages the same message on each with `flips` bits, and starts them again.
+async fn damage_every_copy(cluster: &mut Cluster, message: &[u8], flips: usize) {
+    cluster.converge().await;
+    for node in cluster.nodes.values_mut() {
+        node.kill();
+    }
+    for node in cluster.nodes.values() {
+        for flip in 0..flips {
+            node.damage(&message[flip..]).await;
+        }
+    }
+    for node in 1..=3 {
+        cluster.boot(node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bit_that_flipped_in_every_copy_of_an_entry_is_corrected() {
+    let mut cluster = Cluster::start().await;
+    let mut publisher = Publisher::open(&cluster).await;
+    let entries = publish(&cluster, &mut publisher, 10).await;
+    damage_every_copy(&mut cluster, &content(5), 1).await;
+    check_whole(&cluster, &entries).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_stops_when_every_copy_of_an_entry_is_destroyed() {
+    let mut cluster = Cluster::start().await;
+    let mut publisher = Publisher::open(&cluster).await;
+    publish(&cluster, &mut publisher, 10).await;
+    damage_every_copy(&mut cluster, &content(5), 2).await;
+    let failure = until("a node gives up", || async {
+        cluster.nodes.values().find_map(|node| node.registry().failed().borrow().clone())
+    })
+    .await;
+    assert!(failure.is_damage() && failure.to_string().contains("cluster recover"), "{failure}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_replica_refuses_a_snapshot_that_is_not_newer_than_its_state() {
+    let mut cluster = Cluster::start().await;
+    let mut publisher = Publisher::open(&cluster).await;
+    cluster.converge().await;
+    let node = cluster.nodes.get_mut(&1).unwrap();
+    node.stop().await;
+    // No checkpoint covers the next entries.
+    node.options.checkpoint_interval = Duration::from_secs(3_600);
+    cluster.boot(1).await;
+    for number in 0..3 {
+        publisher.publish(&cluster, &content(number)).await;
+        cluster.converge().await;
+    }
+    cluster.nodes.values_mut().for_each(TestNode::kill);
+    cluster.nodes[&1].damage(&content(0)).await;
+    cluster.boot(1).await;
+
+    let storage = cluster.nodes[&1].storage().group(GROUP);
+    let before = storage.recovered().await.unwrap();
+    let (source, target) = (Some(member(voter(2, 1))), Some(member(voter(1, 1))));
+    let header = SnapshotHeader {
+        link: Some(Link { cluster_id: CLUSTER.to_string(), source, target }),
+        group: GROUP.get(),
+        vote: storage.vote().unwrap().into(),
+        meta: before.meta.clone().unwrap().into(),
+    };
+    let frames = [Frame::Header(header), Frame::End(SnapshotEnd::default())];
+    let frames = stream::iter(frames.map(|frame| SnapshotFrame { frame: Some(frame) }));
+    let channel = cluster.hub.channel(&address(1), &ChannelOptions::peer()).unwrap();
+    let replies: Vec<_> =
+        RaftClient::new(channel).snapshot(frames).await.unwrap().into_inner().collect().await;
+    let refusal = replies.last().unwrap().as_ref().unwrap_err();
+    assert!(refusal.message().contains("not newer"), "{refusal}");
+    assert_eq!(storage.recovered().await.unwrap(), before);
 }

@@ -1,7 +1,7 @@
 //! Of an entry of the log the part that a copy takes: whole fragments, in which something is kept.
 
 use super::CopiedRow;
-use crate::block::{BlockError, span};
+use crate::block::{BlockError, fragment, span};
 use crate::rows::{self, RowKey};
 use crate::shard::Block;
 use bytes::{Bytes, BytesMut};
@@ -54,6 +54,18 @@ impl SourceEntry {
             }
         }
         Ok(parts.into_iter().map(|part| part.cut(payloads)).collect())
+    }
+
+    /// As [`SourceEntry::cut`], for an entry whose payloads are lost. The copy has `placeholder` for each message.
+    #[must_use]
+    pub fn cut_lost(self, placeholder: &[u8]) -> Vec<CutEntry> {
+        let cut = |(topic, first, block): (TopicId, u64, Block)| {
+            let slot = block.origin.as_ref().map_or(0, |origin| origin.slot);
+            let payloads = fragment(&vec![placeholder; slot as usize + block.count as usize]);
+            let blocks = vec![(topic, first, Block { fragment: 0, ..block })];
+            Part { kept: Some(0..payloads.len()), blocks }.cut(&payloads)
+        };
+        self.blocks.into_iter().map(cut).collect()
     }
 }
 

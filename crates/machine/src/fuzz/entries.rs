@@ -36,10 +36,11 @@ fn fuzz_entry() {
             target.check(source, seen, &batch);
         }
         let mut bytes = source.bytes(60);
-        bytes.insert(0, 1);
+        bytes.insert(0, 2);
         let bytes = Bytes::from(bytes);
         let (stamp, block) = (entry::stamp_of(&bytes), entry::block_of(&bytes));
         assert_eq!(stamp.is_ok(), block.is_some());
+        assert!(entry::with_lost_block(&bytes).is_none_or(|kept| kept.len() == bytes.len()));
     });
 }
 

@@ -3,10 +3,9 @@
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::environment::Environment;
 use quorate_consensus::StartError;
-use quorate_consensus::recovery::{
-    HeldGroup, damaged_entries, give_up, held_groups, make_only_voter, newest_state,
-};
-use quorate_storage::{DamagedEntry, OpenError, Storage, StorageError, StorageOptions};
+use quorate_consensus::recovery::GroupRecovery;
+use quorate_machine::{NamespaceView, System};
+use quorate_storage::{OpenError, Storage, StorageError};
 use quorate_types::{ClusterId, GroupId, Millis, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,9 +17,9 @@ pub struct Recovery {
     environment: Environment,
     identity: Identity,
     storage: Storage,
+    plans: Vec<GroupRecovery>,
     groups: Vec<RecoverableGroup>,
     missing: Vec<(GroupId, String)>,
-    damaged: Vec<DamagedEntry>,
 }
 
 /// A group that can be recovered.
@@ -30,10 +29,14 @@ pub struct RecoverableGroup {
     pub id: GroupId,
     /// Its namespace. Empty for the system's group.
     pub namespace: String,
-    /// Index of the last entry on this disk.
+    /// Index of the last entry that is kept.
     pub last_index: u64,
     /// The log time of the last entries. Newer messages of the group are lost. `None` if nothing was ever written.
     pub written: Option<Millis>,
+    /// Number of kept entries whose messages have lost their content.
+    pub damaged_entries: u64,
+    /// Number of entries at the end of the log that are given up, because the first of them is destroyed.
+    pub cut_entries: u64,
 }
 
 /// Why a cluster cannot be recovered from a data directory.
@@ -62,7 +65,7 @@ pub enum RecoveryError {
     /// The disk failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The state of the system's group cannot be read.
+    /// The state of a group cannot be read.
     #[error(transparent)]
     State(#[from] StartError),
 }
@@ -81,17 +84,27 @@ impl Recovery {
             return Err(RecoveryError::Empty);
         }
         let (disk, store) = (Arc::clone(&environment.disk), Arc::clone(&environment.store));
-        let storage = Storage::open(disk, store, StorageOptions::default()).await?;
-        let damaged = damaged_entries(&storage).await?;
-        let held = held_groups(&storage).await?;
-        if !held.iter().any(|group| group.id == GroupId::SYSTEM) {
+        let (storage, cut) = Storage::salvage(disk, store).await?;
+        let (mut plans, mut groups, mut names) = (Vec::new(), Vec::new(), BTreeMap::new());
+        // Group 0 comes first, and has the names of the namespaces.
+        for (id, cut) in cut {
+            let Some(plan) = GroupRecovery::plan(&storage, id, cut).await? else { continue };
+            let state = plan.newest_state().await?;
+            names.extend(state.system().into_iter().flat_map(namespaces));
+            groups.push(RecoverableGroup {
+                id,
+                namespace: names.remove(&id).unwrap_or_default(),
+                last_index: plan.last_index,
+                written: Some(state.now()).filter(|time| time.get() > 0),
+                damaged_entries: plan.damaged_entries,
+                cut_entries: plan.cut_entries,
+            });
+            plans.push(plan);
+        }
+        if !groups.iter().any(|group| group.id == GroupId::SYSTEM) {
             return Err(RecoveryError::NoSystemGroup);
         }
-        let names = namespaces(&storage).await?;
-        let groups = held.iter().map(|held| RecoverableGroup::new(held, &names)).collect();
-        let is_held = |id: &GroupId| held.iter().any(|group| group.id == *id);
-        let missing = names.into_iter().filter(|(id, _)| !is_held(id)).collect();
-        Ok(Self { environment, identity, storage, groups, missing, damaged })
+        Ok(Self { environment, identity, storage, plans, groups, missing: names.into_iter().collect() })
     }
 
     /// The node of this directory.
@@ -118,12 +131,6 @@ impl Recovery {
         &self.missing
     }
 
-    /// Entries of the log that are damaged beyond correction. Their messages are lost.
-    #[must_use]
-    pub fn damaged_entries(&self) -> usize {
-        self.damaged.len()
-    }
-
     /// Makes this node the only voter of all its groups, under a new cluster id. Durable on return. If it is interrupted, it can be
     /// repeated.
     ///
@@ -137,13 +144,9 @@ impl Recovery {
         self.identity.first.clear();
         // Before the voters change: from here on no former voter is heard, so this node alone can decide.
         self.identity.save(disk).await?;
-        // The groups begin anew. What was promised to the former voters does not bind this node any more.
-        self.storage.forget_left(|_| true).await?;
-        for entry in &self.damaged {
-            give_up(&self.storage, entry).await?;
-        }
-        for group in &self.groups {
-            make_only_voter(&self.storage.group(group.id), self.identity.voter()).await?;
+        self.storage.accept_salvage().await?;
+        for plan in self.plans {
+            plan.run(self.identity.voter()).await?;
         }
         self.storage.close().await;
         Ok(cluster)
@@ -155,24 +158,11 @@ impl Recovery {
     }
 }
 
-impl RecoverableGroup {
-    fn new(held: &HeldGroup, names: &BTreeMap<GroupId, String>) -> Self {
-        Self {
-            id: held.id,
-            namespace: names.get(&held.id).cloned().unwrap_or_default(),
-            last_index: held.last.index,
-            written: held.written,
-        }
-    }
-}
-
 /// The namespace of each shard.
-async fn namespaces(storage: &Storage) -> Result<BTreeMap<GroupId, String>, RecoveryError> {
-    let machine = newest_state(&storage.group(GroupId::SYSTEM)).await?;
-    let Some(system) = machine.system() else { return Ok(BTreeMap::new()) };
-    let of = |namespace: &quorate_machine::NamespaceView| {
+fn namespaces(system: &System) -> Vec<(GroupId, String)> {
+    let shards = |namespace: &NamespaceView| {
         let name = namespace.name.to_string();
         namespace.groups.clone().into_iter().map(move |group| (group, name.clone()))
     };
-    Ok(system.namespaces().iter().flat_map(of).collect())
+    system.namespaces().iter().flat_map(shards).collect()
 }

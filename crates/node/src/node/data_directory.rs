@@ -13,7 +13,6 @@ use crate::cluster::state::ClusterState;
 use crate::config::Config;
 use crate::environment::Environment;
 use crate::node::Addresses;
-use quorate_consensus::recovery::held_groups;
 use quorate_machine::NodeRecord;
 use quorate_storage::{Disk, OpenError, Storage, set_aside, unused_aside};
 use quorate_types::{ClusterId, Incarnation, Reason};
@@ -173,7 +172,7 @@ pub(super) async fn join_recovered(
     disk: &dyn Disk,
     storage: &Storage,
 ) -> bool {
-    if !held_groups(storage).await.is_ok_and(|held| held.is_empty()) {
+    if storage.groups().into_iter().any(|id| storage.group(id).last().is_some()) {
         return false;
     }
     identity.former_clusters.extend(identity.cluster.replace(cluster));

@@ -7,16 +7,15 @@ use rustix::io::Errno;
 use std::io;
 
 /// What is read at a time around an unreadable sector: the system reads whole pages.
-const PAGE: usize = 4096;
+pub(crate) const PAGE: usize = 4096;
 
 /// Reads as [`DiskFile::read_at`], but with zeros in the place of pages that the device reports as unreadable (`EIO`).
 ///
 /// # Errors
 /// All others of the disk.
 pub(crate) async fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Result<Bytes> {
-    match file.read_at(offset, len).await {
-        Err(error) if is_unreadable(&error) => {}
-        result => return result,
+    if let Some(bytes) = try_read(file, offset, len).await? {
+        return Ok(bytes);
     }
     let size = usize::try_from(file.size().await?.saturating_sub(offset)).unwrap_or(usize::MAX);
     let len = len.min(size);
@@ -25,18 +24,28 @@ pub(crate) async fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Re
         let at = offset + found.len() as u64;
         let rest_of_page = PAGE - usize::try_from(at % PAGE as u64).unwrap_or_default();
         let step = rest_of_page.min(len - found.len());
-        match file.read_at(at, step).await {
-            Ok(bytes) if bytes.len() == step => found.extend_from_slice(&bytes),
-            // The file was cut short meanwhile.
-            Ok(bytes) => {
+        match try_read(file, at, step).await? {
+            Some(bytes) if bytes.len() == step => found.extend_from_slice(&bytes),
+            // The file was cut short in the meantime.
+            Some(bytes) => {
                 found.extend_from_slice(&bytes);
                 break;
             }
-            Err(error) if is_unreadable(&error) => found.resize(found.len() + step, 0),
-            Err(error) => return Err(error),
+            None => found.resize(found.len() + step, 0),
         }
     }
     Ok(found.freeze())
+}
+
+/// Reads as [`DiskFile::read_at`]. Returns `None` if the device reports any of the bytes as unreadable.
+///
+/// # Errors
+/// All other errors of the disk.
+pub(crate) async fn try_read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Result<Option<Bytes>> {
+    match file.read_at(offset, len).await {
+        Err(error) if is_unreadable(&error) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 fn is_unreadable(error: &io::Error) -> bool {

@@ -9,6 +9,7 @@ use super::read::{Wanted, run_from};
 use super::record::{HEADER_LEN, Kind, Place};
 use super::state::{Op, Queued, State};
 use super::{Log, Record, Running};
+use crate::disk::{DiskFile, unreadable};
 use crate::error::StorageError;
 use bytes::Bytes;
 use quorate_types::probe;
@@ -142,28 +143,30 @@ impl Log {
         Ok(queued)
     }
 
-    /// Repairs an entry of which only one bit has flipped. Returns false if more is wrong.
-    pub(crate) async fn correct(&self, entry: &DamagedEntry) -> Result<bool, StorageError> {
-        let remains = self.remains(entry).await?;
-        match remains.and_then(|bytes| flipped_bit::correct(&bytes, entry.crc)) {
-            Some(bytes) => self.repair(entry, bytes.into()).await,
-            None => Ok(false),
-        }
+    /// The bytes of an entry of which only one bit has flipped. `None` if more is wrong.
+    pub(crate) async fn corrected(&self, entry: &DamagedEntry) -> Result<Option<Bytes>, StorageError> {
+        let Some((file, offset)) = self.body_of(entry)? else { return Ok(None) };
+        // An entry with an unreadable page has more damage than one bit.
+        let remains = file.read_at(offset, entry.len as usize).await.ok();
+        Ok(remains.and_then(|bytes| flipped_bit::correct(&bytes, entry.crc)).map(Bytes::from))
     }
 
-    /// The bytes that the disk has in the place of a damaged entry. `None` if it cannot read them.
+    /// The bytes that the disk has in the place of a damaged entry, with zeros for unreadable pages. `None` if its file is missing.
     pub(crate) async fn remains(&self, entry: &DamagedEntry) -> Result<Option<Bytes>, StorageError> {
-        let found = {
-            let state = self.usable()?;
-            let place = state.damaged.get(&(entry.group, entry.id.index)).copied();
-            place.and_then(|at| Some((at.offset, Arc::clone(&state.segments.get(&at.segment)?.file))))
-        };
-        let Some((offset, file)) = found else { return Ok(None) };
-        Ok(file.read_at(offset + HEADER_LEN as u64, entry.len as usize).await.ok())
+        let Some((file, offset)) = self.body_of(entry)? else { return Ok(None) };
+        Ok(unreadable::read(&*file, offset, entry.len as usize).await.ok())
+    }
+
+    /// The file and the offset of a damaged entry's bytes.
+    fn body_of(&self, entry: &DamagedEntry) -> Result<Option<(Arc<dyn DiskFile>, u64)>, StorageError> {
+        let state = self.usable()?;
+        let Some(place) = state.damaged.get(&(entry.group, entry.id.index)) else { return Ok(None) };
+        let segment = state.segments.get(&place.segment);
+        Ok(segment.map(|segment| (Arc::clone(&segment.file), place.offset + HEADER_LEN as u64)))
     }
 
     /// Writes other bytes in the place of a damaged entry.
-    pub(crate) async fn give_up(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<(), StorageError> {
+    pub(crate) async fn replace(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<(), StorageError> {
         {
             let mut state = self.usable()?;
             let place = state.damaged.get(&(entry.group, entry.id.index)).copied();

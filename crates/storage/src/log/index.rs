@@ -9,11 +9,12 @@ use crate::error::StorageError;
 use crate::file;
 use bytes::Bytes;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// Writes the index of a full segment. Durable when it returns.
 pub(crate) async fn write(disk: &dyn Disk, segment: SegmentId, scan: &Scan) -> Result<(), StorageError> {
     let mut out = Encoder::new(VERSION).u64(segment.number).u64(scan.end).u32(scan.write);
+    out = out.u8(u8::from(scan.salvaged));
     for record in &scan.records {
         // The header as it is in the segment: it checks itself, place included.
         out = out.u64(record.offset).bytes(&record.header.encode(segment, record.offset));
@@ -43,6 +44,7 @@ pub(crate) fn decode(segment: SegmentId, bytes: &[u8]) -> Result<Scan, Malformed
         return Err(Malformed::Field);
     }
     let mut scan = Scan { end: fields.u64()?, write: fields.u32()?, whole: true, ..Scan::default() };
+    scan.salvaged = fields.u8()? != 0;
     while !fields.is_empty() {
         scan.records.push(record(segment, &mut fields)?);
     }

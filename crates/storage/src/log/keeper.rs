@@ -3,9 +3,9 @@
 
 use super::index;
 use super::record::{Header, Place};
-use super::scan::{read_bodies, scan};
+use super::scan::{OnDestroyed, read_bodies, scan};
 use super::segment::{DIR, SegmentId, index_path, spare_path};
-use super::state::Spare;
+use super::state::{Segment, Spare};
 use super::{Log, Running};
 use crate::disk::{COMMIT_PAGE_BYTES, DiskFile};
 use crate::envelope::Malformed;
@@ -36,11 +36,15 @@ pub(crate) struct Keeper {
     /// The segment that is being filled with zeros, opened a second time. Linux tells each open file once of a failed
     /// write (`errseq_t`): were it the writer's, a sync of zeros could take the news that its records are lost.
     zeroing: Option<(SegmentId, Arc<dyn DiskFile>)>,
+    /// Number of the newest segment that had records when the log was opened.
+    newest_at_start: u64,
 }
 
 impl Keeper {
     pub(crate) fn new(log: Arc<Log>) -> Self {
-        Self { log, zeroing: None }
+        let written = |segment: &Segment| (segment.end > 0).then_some(segment.id.number);
+        let newest_at_start = log.lock().segments.values().filter_map(written).max().unwrap_or(0);
+        Self { log, zeroing: None, newest_at_start }
     }
 
     /// Works until the log is closed or stops.
@@ -69,6 +73,10 @@ impl Keeper {
 
     fn choose(&self) -> Option<Work> {
         let mut state = self.log.lock();
+        if state.salvaged {
+            // Segments with entries that the salvage left out must stay until the operator has accepted the loss.
+            return None;
+        }
         let full = state.segments.iter().filter(|(_, segment)| segment.sealed);
         let careless = probe::planted("retire a segment that is needed");
         // What the newest full one says of each group is repeated at the head of the active one: not before that is durable.
@@ -152,7 +160,7 @@ impl Keeper {
             self.log.lock().segments.get_mut(&segment.number).and_then(|segment| segment.listed.take());
         let found = match listed {
             Some(listed) => listed,
-            None => scan(file, segment, Some(end)).await?,
+            None => scan(file, segment, Some(end), OnDestroyed::Fail).await?,
         };
         for record in found.records.iter().filter(|record| record.damaged) {
             let place = Place { segment: segment.number, offset: record.offset };
@@ -180,7 +188,8 @@ impl Keeper {
             (state.segments.remove(&number), spare)
         };
         let Some(segment) = segment else { return Ok(()) };
-        let spare = spare && !segment.damaged;
+        // Damage that an earlier process has repaired leaves no trace, so only files that this process began are reused.
+        let spare = spare && !segment.damaged && number > self.newest_at_start;
         self.zeroing.take_if(|(zeroed, _)| *zeroed == segment.id);
         let (disk, path) = (&self.log.disk, segment.id.path());
         remove_if_there(&**disk, &index_path(number)).await?;

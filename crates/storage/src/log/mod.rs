@@ -8,6 +8,7 @@ mod keeper;
 mod read;
 pub(crate) mod record;
 mod replay;
+mod salvage;
 pub(crate) mod scan;
 pub(crate) mod segment;
 mod state;
@@ -16,6 +17,7 @@ mod writer;
 pub use damage::{DamagedEntry, FoundEntry};
 pub(crate) use group::{Group, Released, Slot};
 pub(crate) use replay::{Replay, replay};
+pub(crate) use salvage::salvage;
 pub(crate) use segment::DIR;
 pub use state::Done;
 
@@ -277,8 +279,7 @@ impl Log {
             let begun = state.segments.last_key_value().is_some_and(|(_, active)| active.end > 0);
             if begun && state.usable().is_ok() {
                 // Another write behind the last one: damage of that is not taken for a torn write then.
-                let end = Queued::new(Kind::Resume, GroupId::SYSTEM, LogId::default(), Bytes::new());
-                state.enqueue(Op::Record(end));
+                state.enqueue(Op::Record(Queued::resume()));
             }
             state.closed = true;
         }

@@ -44,7 +44,7 @@ pub(crate) enum Kind {
     Install = 9,
     /// Nothing of the group exists any more.
     Remove = 10,
-    /// Ends a write that a power cut had torn. Says nothing else.
+    /// Has no content. It ends a write that a power cut had torn, or proves that the write before it was complete.
     Resume = 11,
 }
 

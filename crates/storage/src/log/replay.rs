@@ -4,7 +4,7 @@ use super::UNSYNCED;
 use super::group::{Group, Slot};
 use super::index;
 use super::record::{GroupMark, Header, Kind, Place, SegmentStart, put};
-use super::scan::{Scan, Scanned, read_start, scan};
+use super::scan::{OnDestroyed, Scan, Scanned, read_start, scan};
 use super::segment::{DIR, Name, SegmentId, index_path};
 use super::state::{Prepared, Segment, Spare, State};
 use super::writer::Tail;
@@ -21,27 +21,44 @@ use std::sync::Arc;
 
 /// One group as the records say.
 #[derive(Default)]
-struct Replayed {
-    mark: GroupMark,
-    entries: BTreeMap<u64, Slot>,
-    received: BTreeMap<u64, Slot>,
+pub(super) struct Replayed {
+    pub(super) mark: GroupMark,
+    pub(super) entries: BTreeMap<u64, Slot>,
+    pub(super) received: BTreeMap<u64, Slot>,
 }
 
 /// What the files of the log say.
 pub(crate) struct Replay {
-    groups: BTreeMap<GroupId, Replayed>,
+    pub(super) groups: BTreeMap<GroupId, Replayed>,
     /// While the states at the head of a segment are read: the groups that they named.
     named: Option<BTreeSet<GroupId>>,
-    segments: BTreeMap<u64, Segment>,
+    pub(super) segments: BTreeMap<u64, Segment>,
     spares: Vec<Spare>,
     /// Entries whose bytes are not what was written.
-    damaged: Vec<(GroupId, u64, Place)>,
+    pub(super) damaged: Vec<(GroupId, u64, Place)>,
+    /// See [`State::salvaged`].
+    pub(super) salvaged: bool,
     upto: u64,
     tail: Tail,
     finished: BTreeMap<GroupId, Group>,
 }
 
 impl Replay {
+    /// A replay that has read no record yet. The log continues at `tail`, whose file has `upto` bytes.
+    pub(super) fn new(tail: Tail, upto: u64) -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            named: None,
+            segments: BTreeMap::new(),
+            spares: Vec::new(),
+            damaged: Vec::new(),
+            salvaged: false,
+            upto,
+            tail,
+            finished: BTreeMap::new(),
+        }
+    }
+
     /// Says which blocks the row store (or, after its loss, a snapshot) knows to be alive: entries up to the
     /// checkpoint that it does not name were dropped.
     pub(crate) fn settle(&mut self, group: GroupId, applied: Option<LogId>, alive: &BTreeSet<u64>) {
@@ -96,6 +113,7 @@ impl Replay {
         state.groups = self.finished;
         state.segments = self.segments;
         state.spares = self.spares;
+        state.salvaged = self.salvaged;
         state.prepared =
             Prepared { upto: self.upto, claimed: false, writing_to: self.tail.end, large: false };
         let places: Vec<(Place, u32)> = state
@@ -199,13 +217,13 @@ impl Replayed {
 }
 
 /// Files of the log's directory, sorted by what they are.
-struct Listing {
-    segments: BTreeSet<SegmentId>,
+pub(super) struct Listing {
+    pub(super) segments: BTreeSet<SegmentId>,
     indices: BTreeSet<u64>,
     spares: Vec<String>,
 }
 
-async fn list(disk: &dyn Disk) -> Result<Listing, StorageError> {
+pub(super) async fn list(disk: &dyn Disk) -> Result<Listing, StorageError> {
     disk.create_dir(DIR).await.map_err(io("creating", DIR))?;
     let mut found = Listing { segments: BTreeSet::new(), indices: BTreeSet::new(), spares: Vec::new() };
     for name in disk.list(DIR).await.map_err(io("listing", DIR))? {
@@ -224,7 +242,11 @@ async fn list(disk: &dyn Disk) -> Result<Listing, StorageError> {
     Ok(found)
 }
 
-async fn open_file(disk: &dyn Disk, path: &str, create: bool) -> Result<Arc<dyn DiskFile>, StorageError> {
+pub(super) async fn open_file(
+    disk: &dyn Disk,
+    path: &str,
+    create: bool,
+) -> Result<Arc<dyn DiskFile>, StorageError> {
     disk.open(path, create).await.map_err(io("opening", path))
 }
 
@@ -255,22 +277,13 @@ pub(crate) async fn replay(disk: &Arc<dyn Disk>, options: &StorageOptions) -> Re
         previous: None,
         marks: BTreeMap::new(),
     };
-    let mut replay = Replay {
-        groups: BTreeMap::new(),
-        named: None,
-        segments: BTreeMap::new(),
-        spares: Vec::new(),
-        damaged: Vec::new(),
-        upto,
-        tail,
-        finished: BTreeMap::new(),
-    };
+    let mut replay = Replay::new(tail, upto);
     read_full_segments(disk, &mut replay, &listing.segments, &last_scan).await?;
     take_all(&mut replay, segment, &last_scan)?;
-    replay.end_of_states();
+    replay.tail.previous = start_of(&last_scan).and_then(|start| start.previous);
     let found = disk.list("").await.map_err(io("listing", "the data directory"))?;
     if found.iter().any(|name| name == UNSYNCED) {
-        write_anew(&replay.tail).await?;
+        write_anew(&*file, segment, last_scan.end).await?;
     } else {
         disk.open(UNSYNCED, true).await.map_err(io("creating", UNSYNCED))?;
     }
@@ -294,7 +307,7 @@ async fn last_segment(
     while let Some(segment) = listing.segments.pop_last() {
         let path = segment.path();
         let file = open_file(disk, &path, false).await?;
-        let found = scan(&file, segment, None).await?;
+        let found = scan(&file, segment, None, OnDestroyed::Fail).await?;
         if found.write > 1 || (found.whole && !found.records.is_empty()) {
             // It may have been full once, when a next one was about to begin: what is written now is not in its index.
             remove_if_there(disk, &index_path(segment.number)).await?;
@@ -330,11 +343,11 @@ async fn read_full_segments(
                     None => start_of(last),
                 };
                 let end = start.and_then(|start| start.previous).filter(|(before, _)| *before == id.number);
-                (scan(&file, id, end.map(|(_, end)| end)).await?, false)
+                (scan(&file, id, end.map(|(_, end)| end), OnDestroyed::Fail).await?, false)
             }
         };
         check_end(before, &found)?;
-        before = Some((id, found.end));
+        before = (!found.salvaged).then_some((id, found.end));
         take_all(replay, id, &found)?;
         let segment = Segment { end: found.end, sealed: true, indexed, ..Segment::new(id, file) };
         replay.segments.insert(id.number, segment);
@@ -350,7 +363,7 @@ fn start_of(scan: &Scan) -> Option<SegmentStart> {
 
 /// Whether the segment before `scan` ends where it did when it was left.
 fn check_end(before: Option<(SegmentId, u64)>, scan: &Scan) -> Result<(), StorageError> {
-    let Some((segment, end)) = before else { return Ok(()) };
+    let Some((segment, end)) = before.filter(|_| !scan.salvaged) else { return Ok(()) };
     let path = segment.path();
     let corrupt = |reason| StorageError::Corrupt { path: path.clone(), offset: end, reason };
     let first = scan.records.first().filter(|record| record.header.kind == Kind::Header);
@@ -363,7 +376,7 @@ fn check_end(before: Option<(SegmentId, u64)>, scan: &Scan) -> Result<(), Storag
     }
 }
 
-fn take_all(replay: &mut Replay, segment: SegmentId, scan: &Scan) -> Result<(), OpenError> {
+pub(super) fn take_all(replay: &mut Replay, segment: SegmentId, scan: &Scan) -> Result<(), OpenError> {
     for record in &scan.records {
         replay.take(segment.number, record).map_err(|reason| {
             let path = segment.path();
@@ -373,9 +386,7 @@ fn take_all(replay: &mut Replay, segment: SegmentId, scan: &Scan) -> Result<(), 
             }
         })?;
     }
-    if let Some(start) = start_of(scan) {
-        replay.tail.previous = start.previous;
-    }
+    replay.end_of_states();
     Ok(())
 }
 
@@ -383,15 +394,26 @@ fn take_all(replay: &mut Replay, segment: SegmentId, scan: &Scan) -> Result<(), 
 /// have ended before it could report that. After a failed sync the kernel shows bytes that it will never write, and another sync of
 /// them succeeds without doing anything (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020). Only what is
 /// written again reaches the disk.
-async fn write_anew(tail: &Tail) -> Result<(), StorageError> {
+///
+/// Unreadable pages are left as they are. With zeros in their place, the next start could take the damage for a torn write.
+pub(super) async fn write_anew(
+    file: &dyn DiskFile,
+    segment: SegmentId,
+    end: u64,
+) -> Result<(), StorageError> {
     probe::sometimes("log written anew");
-    let path = tail.segment.path();
-    let mut offset = 0;
-    while offset < tail.end {
-        let len = usize::try_from(tail.end - offset).unwrap_or(usize::MAX).min(REWRITE_BYTES);
-        // An unreadable page gets zeros, and is as damaged as before.
-        let bytes = unreadable::read(&*tail.file, offset, len).await.map_err(io("reading", &path))?;
-        tail.file.write_at(offset, bytes).await.map_err(io("writing", &path))?;
+    let path = segment.path();
+    let (mut offset, mut step) = (0, REWRITE_BYTES);
+    while offset < end {
+        let len = usize::try_from(end - offset).unwrap_or(usize::MAX).min(step);
+        match unreadable::try_read(file, offset, len).await.map_err(io("reading", &path))? {
+            Some(bytes) => file.write_at(offset, bytes).await.map_err(io("writing", &path))?,
+            None if step == unreadable::PAGE => {}
+            None => {
+                step = unreadable::PAGE;
+                continue;
+            }
+        }
         offset += len as u64;
     }
     Ok(())
@@ -415,7 +437,6 @@ async fn mend_tail(tail: &mut Tail, scan: &Scan) -> Result<(), StorageError> {
         let mut record = Parts::default();
         put(&mut record, tail.segment, tail.end, &Header::resume(tail.write + 1), &Bytes::new());
         let len = record.len() as u64;
-        // A commit writes whole pages. This page may be unreadable, and could not be written in part.
         tail.file.commit_at(tail.end, vec![record.concat()]).await.map_err(io("writing", &path))?;
         tail.end += len;
         tail.write += 1;

@@ -35,6 +35,17 @@ pub(crate) struct Scan {
     pub(crate) whole: bool,
     /// Records behind the end that are valid by themselves: leftovers of a torn write, to be blanked.
     pub(crate) stray: Vec<(u64, u64)>,
+    /// A salvage made this scan: records may be missing, also at the head and at the end of the segment.
+    pub(crate) salvaged: bool,
+}
+
+/// What a scan does at a record that is destroyed, which means that no other replica could supply it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnDestroyed {
+    /// Fail with [`StorageError::Corrupt`].
+    Fail,
+    /// Continue with the next valid header.
+    Skip,
 }
 
 impl Scan {
@@ -129,19 +140,39 @@ impl Window {
         Ok(body.map(scanned))
     }
 
-    /// Looks for records behind a bad one at `offset`, which belongs to write `torn` or an earlier one.
-    async fn behind(&mut self, segment: SegmentId, offset: u64, torn: u32) -> Result<Behind, StorageError> {
-        let (mut offset, mut stray) = (offset, Vec::new());
+    /// Whether the device can read the record at `offset`. Without a valid header, only the place of the header is tried.
+    async fn is_readable(&self, offset: u64, header: Option<Header>) -> Result<bool, StorageError> {
+        let len = HEADER_LEN + header.map_or(0, |header| header.len as usize);
+        let read = unreadable::try_read(&*self.file, offset, len).await;
+        Ok(read.map_err(io("reading", &self.path))?.is_some())
+    }
+
+    /// The first valid header at or after `offset`, and its offset.
+    async fn next_header(
+        &mut self,
+        segment: SegmentId,
+        mut offset: u64,
+    ) -> Result<Option<(u64, Header)>, StorageError> {
         while offset + HEADER_LEN as u64 <= self.len {
             let chunk = self.get(offset, CHUNK).await?;
             let Some(at) = candidate(segment, offset, &chunk) else {
                 // The next chunk begins where a header could have been cut off by the end of this one.
-                let step = (chunk.len().saturating_sub(HEADER_LEN) as u64 / ALIGN + 1) * ALIGN;
-                offset += step;
+                offset += (chunk.len().saturating_sub(HEADER_LEN) as u64 / ALIGN + 1) * ALIGN;
                 continue;
             };
+            if let Some(header) = self.header(segment, at).await? {
+                return Ok(Some((at, header)));
+            }
             offset = at + ALIGN;
-            let Some(header) = self.header(segment, at).await? else { continue };
+        }
+        Ok(None)
+    }
+
+    /// Looks for records behind a bad one at `offset`, which belongs to write `torn` or an earlier one.
+    async fn behind(&mut self, segment: SegmentId, offset: u64, torn: u32) -> Result<Behind, StorageError> {
+        let (mut offset, mut stray) = (offset, Vec::new());
+        while let Some((at, header)) = self.next_header(segment, offset).await? {
+            offset = at + ALIGN;
             if let Some(record) = self.body(header, at).await? {
                 // One of an earlier write is left of an earlier tear: a start may have blanked it, and its sync have failed.
                 if record.header.write > torn {
@@ -166,14 +197,15 @@ enum Behind {
 /// Reads `segment` up to the end of its records: `end`, if that is known, or else the first record of a write that was torn.
 ///
 /// A record before the end can be damaged. When its header is whole and it is an entry, the scan notes the damage and continues: another
-/// replica may have the bytes.
+/// replica may have the bytes. A record that the device cannot read is never taken for a torn one, because it may have been confirmed.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] when something else is damaged: it may have been a vote, or the end of a log.
+/// With [`OnDestroyed::Fail`], [`StorageError::Corrupt`] when anything else is damaged: it may have been a vote, or the end of a log.
 pub(crate) async fn scan(
     file: &Arc<dyn DiskFile>,
     segment: SegmentId,
     end: Option<u64>,
+    on_destroyed: OnDestroyed,
 ) -> Result<Scan, StorageError> {
     let mut window = Window::open(file, &segment.path()).await?;
     let mut found = Scan { whole: true, ..Scan::default() };
@@ -190,7 +222,7 @@ pub(crate) async fn scan(
         }
         // The bad record belongs to the write after the last whole one, or to the one that was cut short.
         let torn = if found.whole { found.write + 1 } else { found.write };
-        if end.is_none() && torn >= newest_write {
+        if end.is_none() && torn >= newest_write && window.is_readable(found.end, header).await? {
             match window.behind(segment, found.end, torn).await? {
                 Behind::Write(write) => newest_write = write,
                 Behind::Nothing { stray } => {
@@ -204,13 +236,19 @@ pub(crate) async fn scan(
             continue;
         }
         let corrected = window.corrected(segment, found.end).await?;
-        let Some(record) = corrected.filter(|record| found.continues_with(&record.header)) else {
+        if let Some(record) = corrected.filter(|record| found.continues_with(&record.header)) {
+            probe::sometimes("flipped bit corrected");
+            tracing::warn!(path = segment.path(), offset = found.end, "a flipped bit is corrected");
+            found.push(record);
+            continue;
+        }
+        if on_destroyed == OnDestroyed::Fail {
             let reason = Malformed::Checksum;
             return Err(StorageError::Corrupt { path: segment.path(), offset: found.end, reason });
-        };
-        probe::sometimes("flipped bit corrected");
-        tracing::warn!(path = segment.path(), offset = found.end, "a flipped bit is corrected");
-        found.push(record);
+        }
+        let Some((offset, header)) = window.next_header(segment, found.end + ALIGN).await? else { break };
+        tracing::warn!(path = segment.path(), from = found.end, to = offset, "destroyed records are skipped");
+        (found.end, found.write, found.whole) = (offset, header.write, false);
     }
     Ok(found)
 }
@@ -284,7 +322,7 @@ mod tests {
             file.write_at(*offset, record(*offset, *write)).await.unwrap();
         }
         file.write_at(4_096, Bytes::from_static(&[0; 512])).await.unwrap();
-        scan(&file, SEGMENT, None).await
+        scan(&file, SEGMENT, None, OnDestroyed::Fail).await
     }
 
     #[tokio::test]

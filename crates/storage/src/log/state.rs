@@ -50,6 +50,11 @@ impl Queued {
         }
     }
 
+    /// A record without content. It proves to the next start that the write before it was complete.
+    pub(crate) fn resume() -> Self {
+        Self::new(Kind::Resume, GroupId::SYSTEM, LogId::default(), Bytes::new())
+    }
+
     /// A record that sets the group's marks.
     pub(crate) fn marking(kind: Kind, group: GroupId, mark: &GroupMark, released: Released) -> Self {
         // Vote and place of the install go on as they are.
@@ -153,6 +158,8 @@ pub(crate) struct State {
     voided: BTreeMap<u64, Place>,
     /// Entries whose records are not what was written, and where these lie.
     pub(super) damaged: BTreeMap<(GroupId, u64), Place>,
+    /// The log was opened by a salvage. No file is changed or removed in the background.
+    pub(crate) salvaged: bool,
     pub(crate) stopped: Option<Arc<StorageError>>,
     pub(crate) closed: bool,
 }
@@ -247,9 +254,10 @@ impl State {
         let found = group.and_then(|group| group.find(index, is));
         match found {
             Some(slot) => {
-                slot.place = Some(place);
+                // A recovery replaces the bytes of an entry by others, of another length.
+                let gone = Gone { place: from, len: slot.len, ticket: 0 };
+                (slot.place, slot.len, slot.crc) = (Some(place), len, record.body_crc);
                 self.hold(place, len);
-                let gone = Gone { place: from, len, ticket: 0 };
                 self.release(from.map(|_| gone).into_iter().collect());
             }
             // Of a carried one the old record is still there.

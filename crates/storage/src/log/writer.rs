@@ -14,7 +14,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io as std_io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// A bad record in the last write looks like a torn write, and is cut off. So after this much idle time the writer adds an empty
+/// write, and only damage within the last second before a crash stays unnoticed. An idle log pays one sync for it.
+const IDLE_WRITE_AFTER: Duration = Duration::from_secs(1);
 
 /// A buffer above this is given back after the write: an idle node is small.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
@@ -61,11 +66,14 @@ pub(crate) struct Writer {
     parts: Parts,
     /// The records of the present segment, in order; `None` when not all of them are known.
     listed: Option<Vec<Scanned>>,
+    /// The last write may have content: see [`IDLE_WRITE_AFTER`].
+    ends_with_content: bool,
 }
 
 impl Writer {
     pub(crate) fn new(log: Arc<Log>, tail: Tail) -> Self {
-        Self { log, tail, parts: Parts::default(), listed: None }
+        let ends_with_content = tail.end > 0;
+        Self { log, tail, parts: Parts::default(), listed: None, ends_with_content }
     }
 
     /// Writes until the log is closed and empty, or until the first error.
@@ -99,7 +107,11 @@ impl Writer {
                     return None;
                 }
             }
-            woken.await;
+            if !self.ends_with_content {
+                woken.await;
+            } else if timeout(IDLE_WRITE_AFTER, woken).await.is_err() {
+                self.log.lock().enqueue(Op::Record(Queued::resume()));
+            }
         }
     }
 
@@ -217,6 +229,7 @@ impl Writer {
         self.log.counters.synced(began.elapsed(), bytes);
         self.tail.end = end;
         self.tail.write += 1;
+        self.ends_with_content = write.records.iter().any(|(record, _)| record.kind != Kind::Resume);
         self.complete(write, bytes);
         self.parts = Parts::reuse(buffer, BUFFER_BYTES_KEPT);
         Ok(())

@@ -45,6 +45,10 @@ async fn a_payload_in_a_reused_segment_is_never_taken_for_a_record() {
         next += 5;
         purge(&storage, next - 1).await;
         reused += u64::from(storage.stats().spare_segments > 0);
+        if reused == 0 {
+            // Only the process that wrote a segment keeps its file for reuse.
+            continue;
+        }
         // Reads what the file of the newest segment held before, behind the records.
         storage = machine.restart(storage, &small()).await;
         assert_eq!(storage.group(GROUP).last(), Some(id(1, next - 1)));

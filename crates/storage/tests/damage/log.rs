@@ -3,6 +3,7 @@
 use crate::support::{GROUP, all, append, appending, entry, eventually, id};
 use crate::{open, restart_later, segment, ten_entries};
 use quorate_storage::{OpenError, SimDisk, SimStore, StorageError};
+use std::time::Duration;
 
 #[tokio::test]
 async fn a_bad_record_inside_the_last_write_is_cut() {
@@ -47,7 +48,8 @@ async fn single_flipped_bit_outside_an_entry_is_corrected() {
         // The entry is written again, with the bytes that are whole.
         let damaged = storage.damaged();
         assert_eq!(damaged.len(), 1, "{offset}");
-        assert!(storage.correct(&damaged[0]).await.unwrap(), "{offset}");
+        let corrected = storage.corrected(&damaged[0]).await.unwrap().unwrap();
+        assert!(storage.repair(&damaged[0], corrected).await.unwrap(), "{offset}");
         assert_eq!(all(&storage.group(GROUP)).await.len(), 10, "{offset}");
     }
 }
@@ -116,27 +118,53 @@ async fn what_a_recycled_segment_held_before_is_never_valid() {
 }
 
 #[tokio::test]
-async fn a_log_continues_behind_an_unreadable_last_write() {
+async fn unreadable_header_in_the_last_write_is_damage() {
     let (disk, store) = (SimDisk::new(3), SimStore::new(3));
     let storage = open(&disk, &store).await.unwrap();
-    for index in 0..6 {
-        append(&storage.group(GROUP), vec![entry(1, index, 2048)]).await.unwrap();
-    }
+    append(&storage.group(GROUP), vec![entry(1, 0, 5_000)]).await.unwrap();
+    storage.group(GROUP).save_vote(vec![9]).await.unwrap();
     let end = storage.stats().log_bytes;
-    drop(storage);
-    assert!((1..2048).contains(&(end % 4096)), "the last page holds more than the end of the last write");
     restart_later(&disk, &store);
-    disk.lose_sector(&segment(&disk, 1), end).unwrap();
+    disk.lose_sector(&segment(&disk, 1), end - 1).unwrap();
+    assert!(open(&disk, &store).await.is_err_and(|error| error.is_damage()), "a vote was forgotten");
+}
+
+#[tokio::test]
+async fn unreadable_entry_in_the_last_write_waits_for_its_repair_over_restarts() {
+    let (disk, store) = (SimDisk::new(3), SimStore::new(3));
+    let storage = open(&disk, &store).await.unwrap();
+    append(&storage.group(GROUP), vec![entry(1, 0, 100)]).await.unwrap();
+    append(&storage.group(GROUP), vec![entry(1, 1, 9_000)]).await.unwrap();
+    restart_later(&disk, &store);
+    disk.lose_sector(&segment(&disk, 1), 5_000).unwrap();
     for round in 0..3 {
         let storage = open(&disk, &store).await.unwrap();
-        let group = storage.group(GROUP);
-        let next = group.last().map_or(0, |last| last.index + 1);
-        append(&group, vec![entry(2, next, 40)]).await.unwrap();
-        storage.close().await;
-        restart_later(&disk, &store);
-        assert_eq!(open(&disk, &store).await.unwrap().group(GROUP).last(), Some(id(2, next)), "{round}");
-        restart_later(&disk, &store);
+        assert_eq!(
+            storage.group(GROUP).last(),
+            Some(id(1, 1)),
+            "round {round}: a confirmed entry was cut off"
+        );
+        assert_eq!(storage.damaged().len(), 1);
+        disk.kill();
+        store.crash();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_in_the_last_write_of_an_idle_log_is_not_taken_for_a_torn_write() {
+    let (disk, store) = (SimDisk::new(3), SimStore::new(3));
+    let storage = open(&disk, &store).await.unwrap();
+    append(&storage.group(GROUP), vec![entry(1, 0, 100)]).await.unwrap();
+    let end = usize::try_from(storage.stats().log_bytes).unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let syncs = disk.syncs();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(disk.syncs(), syncs, "an idle log keeps writing");
+    restart_later(&disk, &store);
+    disk.flip_bit(&segment(&disk, 1), end - 20, 1).unwrap();
+    let storage = open(&disk, &store).await.unwrap();
+    assert_eq!(storage.group(GROUP).last(), Some(id(1, 0)), "a confirmed entry was cut off");
+    assert_eq!(storage.damaged().len(), 1);
 }
 
 #[tokio::test]

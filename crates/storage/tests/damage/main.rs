@@ -13,6 +13,7 @@ mod aside;
 mod forged;
 mod log;
 mod repair;
+mod salvage;
 mod store;
 #[path = "../support/mod.rs"]
 mod support;

@@ -93,3 +93,28 @@ async fn of_a_log_that_was_closed_the_last_write_is_never_taken_for_a_torn_one()
     assert_eq!(storage.group(GROUP).last(), Some(id(1, 0)), "a confirmed entry was cut off");
     assert_eq!(storage.damaged().len(), 1);
 }
+
+#[tokio::test]
+async fn damaged_file_is_not_reused_after_a_restart() {
+    let (disk, store) = (SimDisk::new(3), SimStore::new(3));
+    let storage = open_without_memory(&disk, &store).await;
+    for index in 0..50 {
+        append(&storage.group(GROUP), vec![entry(1, index, 400)]).await.unwrap();
+    }
+    eventually("the first segment has its index", || {
+        disk.files().iter().any(|(file, ..)| file.ends_with(".idx"))
+    })
+    .await;
+    disk.lose_sector(&segment(&disk, 1), 4_200).unwrap();
+    storage.group(GROUP).verify_after(None).await.unwrap();
+    for damaged in storage.damaged() {
+        assert!(storage.repair(&damaged, body(1, damaged.id.index, 400)).await.unwrap());
+    }
+    storage.close().await;
+    restart_later(&disk, &store);
+
+    let storage = open(&disk, &store).await.unwrap();
+    storage.group(GROUP).purge(id(1, 49)).await.unwrap();
+    eventually("the damaged segment is retired", || storage.stats().retired_segments > 0).await;
+    assert!(disk.files().iter().all(|(file, ..)| !file.ends_with("spare-0000000000000001")));
+}

@@ -4,7 +4,7 @@ use crate::commands::time;
 use crate::failure::Failure;
 use crate::output::{Output, table};
 use clap::Args;
-use quorate_node::{Config, Environment, Recovery};
+use quorate_node::{Config, Environment, RecoverableGroup, Recovery};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -70,12 +70,18 @@ fn plan(recovery: &Recovery) -> String {
          - Messages whose ack did not reach this disk are delivered again.\n\
          - The other nodes must start with empty data directories. What only their disks have is not part of the cluster any more."
     );
-    if recovery.damaged_entries() > 0 {
-        text += &format!(
-            "\n- {} entries of the log are damaged. The messages in them are lost, and stay in their subscriptions without content until these \
-             are purged.",
-            recovery.damaged_entries()
-        );
+    for &RecoverableGroup { id, damaged_entries, cut_entries, .. } in recovery.groups() {
+        if damaged_entries > 0 {
+            text += &format!(
+                "\n- Group {id}: {damaged_entries} log entries are damaged. Their messages are delivered without content, with the header \
+                 quorate-content-lost."
+            );
+        }
+        if cut_entries > 0 {
+            text += &format!(
+                "\n- Group {id}: the last {cut_entries} log entries are given up, because the first of them is destroyed."
+            );
+        }
     }
     for (group, namespace) in recovery.missing() {
         text += &format!("\n- Group {group} of namespace {namespace} has no replica here and stays lost.");
@@ -84,19 +90,20 @@ fn plan(recovery: &Recovery) -> String {
 }
 
 fn document(recovery: &Recovery) -> Value {
-    let group = |group: &quorate_node::RecoverableGroup| {
+    let group = |group: &RecoverableGroup| {
         json!({
             "id": group.id.get(),
             "namespace": group.namespace,
             "last_index": group.last_index,
             "written_ms": group.written.map(quorate_types::Millis::get),
+            "damaged_entries": group.damaged_entries,
+            "cut_entries": group.cut_entries,
         })
     };
     json!({
         "node": recovery.node().get(),
         "cluster_id": recovery.cluster().map(|id| id.to_string()),
         "groups": recovery.groups().iter().map(group).collect::<Vec<_>>(),
-        "damaged_entries": recovery.damaged_entries(),
         "missing_groups": recovery.missing().iter().map(|(id, _)| id.get()).collect::<Vec<_>>(),
     })
 }

@@ -2,9 +2,18 @@
 
 use super::Messages;
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_machine::{BlockSlice, block};
 use quorate_types::{Reason, Refusal};
+use quorate_wire::v1;
 use std::sync::Arc;
+
+/// The encoded message that stands in for one whose content `quorate cluster recover` has given up. Consumers can settle it like any
+/// other message, so it holds back nothing.
+pub(crate) fn lost_message() -> Bytes {
+    let header = v1::Header { name: "quorate-content-lost".to_owned(), value: Bytes::from_static(b"true") };
+    v1::Message { headers: vec![header], ..v1::Message::default() }.encode_to_vec().into()
+}
 
 /// Reads encoded messages without copying them. Keeps the block that it read last, because consecutive messages share one.
 pub(crate) struct BlockReader {
@@ -27,9 +36,10 @@ impl BlockReader {
     /// # Errors
     /// `STORAGE_FAILED` when the block cannot be read or decoded.
     pub(crate) async fn bodies(&mut self, slice: &BlockSlice) -> Result<Option<Vec<Bytes>>, Refusal> {
-        // `quorate cluster recover` leaves an empty block where the messages of an entry were damaged.
-        let block = self.block(slice.index).await?.filter(|block| !block.is_empty());
-        let Some(block) = block else { return Ok(None) };
+        let Some(block) = self.block(slice.index).await? else { return Ok(None) };
+        if block::is_lost(&block) {
+            return Ok(Some(vec![lost_message(); slice.count as usize]));
+        }
         let bodies = block::bodies(&block, slice.fragment, slice.slot, slice.count);
         bodies.map(Some).map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))
     }

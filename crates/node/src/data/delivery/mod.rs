@@ -13,7 +13,7 @@ mod replica;
 mod roster;
 mod task;
 
-pub(crate) use block_reader::BlockReader;
+pub(crate) use block_reader::{BlockReader, lost_message};
 pub(crate) use cutter::{Cutter, Piece};
 pub(crate) use effects::EffectRouter;
 #[cfg(test)]

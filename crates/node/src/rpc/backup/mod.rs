@@ -3,6 +3,7 @@
 pub(super) mod parts;
 mod restore;
 
+use crate::data::delivery::lost_message;
 use crate::data::gateway::Gateway;
 use crate::rpc::backup::parts::{end_part, entries_parts, head_part, rows_parts};
 use futures::stream::BoxStream;
@@ -103,8 +104,11 @@ impl Copying {
                 Refusal::new(Reason::Unavailable, text)
             };
             let payloads = read.and_then(|bytes| entry::block_of(&bytes)).ok_or_else(gone)?;
-            let parts =
-                source.cut(&payloads).map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))?;
+            let parts = if quorate_machine::block::is_lost(&payloads) {
+                source.cut_lost(&lost_message())
+            } else {
+                source.cut(&payloads).map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))?
+            };
             bytes += parts.iter().map(|part| part.payload.len()).sum::<usize>();
             cut.extend(parts);
         }

@@ -1,0 +1,100 @@
+//! A salvage opens any damaged log, and changes nothing until it is accepted.
+
+use crate::support::{GROUP, all, append, block, body, eventually, id};
+use crate::{open, restart_later, segment};
+use bytes::Bytes;
+use quorate_storage::{Checkpoint, SimDisk, SimStore, Storage};
+
+const ENTRIES: u64 = 100;
+const CHECKPOINT: u64 = 49;
+const LOST: Bytes = Bytes::from_static(b"lost");
+
+/// A stopped machine whose log has three segments. All blocks are alive, and the checkpoint is in the second segment.
+async fn three_segments() -> (SimDisk, SimStore) {
+    let (disk, store) = (SimDisk::new(5), SimStore::new(5));
+    let storage = open(&disk, &store).await.unwrap();
+    let group = storage.group(GROUP);
+    for index in 0..ENTRIES {
+        append(&group, vec![block(1, index, 400)]).await.unwrap();
+    }
+    let rows = vec![(b"key".to_vec(), Some(b"value".to_vec()))];
+    let checkpoint =
+        Checkpoint { applied: id(1, CHECKPOINT), meta: b"m".to_vec(), rows, dropped: Vec::new() };
+    group.checkpoint(checkpoint).await.unwrap();
+    let indexes = || disk.files().iter().filter(|(path, ..)| path.ends_with(".idx")).count();
+    eventually("both closed segments have an index", || indexes() == 2).await;
+    storage.close().await;
+    restart_later(&disk, &store);
+    (disk, store)
+}
+
+async fn remove(disk: &SimDisk, path: &str) {
+    disk.mount().remove(path).await.unwrap();
+    disk.mount().sync_dir("log").await.unwrap();
+}
+
+/// Salvages twice, accepts the second salvage, and checks the log after a restart. Returns how many entries were kept, reported as cut off,
+/// and replaced.
+async fn recover(disk: &SimDisk, store: &SimStore) -> (u64, u64, usize) {
+    let mut losses = Vec::new();
+    for accept in [false, true] {
+        assert!(open(disk, store).await.is_err_and(|error| error.is_damage()), "the damage is forgotten");
+        restart_later(disk, store);
+        let (storage, cut) = Storage::salvage(disk.mount(), store.mount()).await.unwrap();
+        storage.group(GROUP).verify_after(None).await.unwrap();
+        let damaged = storage.damaged();
+        losses.push((cut[&GROUP], damaged.iter().map(|entry| entry.id.index).collect::<Vec<_>>()));
+        if accept {
+            storage.accept_salvage().await.unwrap();
+            for entry in &damaged {
+                storage.replace(entry, LOST).await.unwrap();
+            }
+        }
+        storage.close().await;
+        restart_later(disk, store);
+    }
+    assert_eq!(losses[0], losses[1], "a salvage that was not accepted has changed the log");
+    let (cut, replaced) = losses.remove(0);
+
+    let storage = open(disk, store).await.unwrap();
+    let group = storage.group(GROUP);
+    let kept = group.last().unwrap().index + 1;
+    assert_eq!(group.recovered().await.unwrap().rows.len(), 1);
+    for index in 0..kept {
+        let expected = if replaced.contains(&index) { LOST } else { body(1, index, 400) };
+        assert_eq!(group.entry(index).await.unwrap(), Some(expected), "entry {index}");
+    }
+    append(&group, vec![block(2, kept, 400)]).await.unwrap();
+    assert_eq!(all(&group).await.len() as u64, kept - CHECKPOINT);
+    (kept, cut, replaced.len())
+}
+
+#[tokio::test]
+async fn missing_segment_before_the_checkpoint_costs_only_its_blocks() {
+    let (disk, store) = three_segments().await;
+    remove(&disk, &segment(&disk, 1)).await;
+    assert_eq!(recover(&disk, &store).await, (ENTRIES, 0, 36));
+}
+
+#[tokio::test]
+async fn log_ends_before_the_first_entry_that_is_missing_after_the_checkpoint() {
+    let (disk, store) = three_segments().await;
+    remove(&disk, &segment(&disk, 2)).await;
+    assert_eq!(recover(&disk, &store).await, (CHECKPOINT + 1, ENTRIES - 1 - CHECKPOINT, 14));
+}
+
+#[tokio::test]
+async fn unreadable_page_anywhere_costs_no_entry_before_it() {
+    for (number, page) in (1..=3).flat_map(|number| (0..3).map(move |page| (number, page))) {
+        let (disk, store) = three_segments().await;
+        if number < 3 {
+            remove(&disk, &format!("log/{number:016x}.idx")).await;
+        }
+        disk.lose_sector(&segment(&disk, number), page * 4_096).unwrap();
+        let (kept, _, replaced) = recover(&disk, &store).await;
+        // A page holds nine entries, and a segment 36.
+        let first_in_page = (number - 1) * 36 + page * 9;
+        assert!(kept >= first_in_page && replaced <= 11, "{number}, {page}: {kept}, {replaced}");
+        assert!(number > 1 || kept == ENTRIES, "page {page}: damage before the checkpoint cut the log");
+    }
+}
