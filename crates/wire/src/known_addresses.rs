@@ -21,13 +21,28 @@ const RESOLVE_WITHIN: Duration = Duration::from_millis(100);
 /// Hosts that are remembered. More than a node connects to; the limit is for programs that connect to ever new ones.
 const HOSTS_MAX: usize = 1_024;
 
-/// What a lookup found. `None` if it failed.
-type Lookup = Shared<oneshot::Receiver<Option<Vec<SocketAddr>>>>;
+/// The result of a lookup, for all callers that wait for it.
+type Lookup = Shared<oneshot::Receiver<Result<Vec<SocketAddr>, Arc<io::Error>>>>;
 
+#[derive(Default)]
 struct Host {
-    reached: SocketAddr,
-    /// One lookup of a name at a time: each may block a thread for many seconds.
+    reached: Option<SocketAddr>,
+    /// The newest answer of the resolver, even if it arrived after the caller had stopped waiting.
+    resolved: Vec<SocketAddr>,
+    /// The newest lookup. Only one runs at a time, because each may block a thread for many seconds.
     lookup: Option<Lookup>,
+}
+
+impl Host {
+    /// The addresses to try while the name does not resolve. The last good address is first, unless the host has moved since.
+    fn fallback(&self) -> Vec<SocketAddr> {
+        let mut addresses = self.resolved.clone();
+        match addresses.iter().position(|address| Some(*address) == self.reached) {
+            Some(at) => addresses.swap(0, at),
+            None => addresses.extend(self.reached),
+        }
+        addresses
+    }
 }
 
 /// Where hosts were last reached. Clones share what they know.
@@ -41,11 +56,11 @@ impl fmt::Debug for KnownAddresses {
 }
 
 impl KnownAddresses {
-    /// Connects to `address` (`host:port`): to the socket addresses that `resolve` finds, one after the other, or to where the host was
-    /// last reached if its name does not resolve now.
+    /// Connects to `address` (`host:port`), trying each socket address that `resolve` finds. If the name does not resolve in time,
+    /// uses the previous answer and the last good address. The lookup continues in the background, even if this future is dropped.
     ///
     /// # Errors
-    /// The error of the last attempt, or of `resolve` if the host was never reached.
+    /// The error of the last attempt, or of `resolve` if the name has never resolved.
     pub async fn connect<S, C>(
         &self,
         address: &str,
@@ -55,20 +70,26 @@ impl KnownAddresses {
     where
         C: Future<Output = io::Result<S>>,
     {
-        let known = self.lock().get(address).map(|host| host.reached);
-        let found = match known {
-            Some(reached) if !probe::planted("connect by name only") => {
-                self.resolve_or(address, resolve, reached).await
-            }
-            _ => resolve.await?,
+        let found = match self.fallback(address).is_empty() {
+            true => self.lookup(address, resolve).await?,
+            false if probe::planted("connect by name only") => resolve.await?,
+            false => match timeout(RESOLVE_WITHIN, self.lookup(address, resolve)).await {
+                Ok(Ok(found)) if !found.is_empty() => found,
+                _ => {
+                    probe::sometimes("connected without a name");
+                    tracing::debug!(
+                        address,
+                        "the name does not resolve: connecting to its last known addresses"
+                    );
+                    self.fallback(address)
+                }
+            },
         };
         let mut failed = io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address"));
         for place in found {
             match connect(place).await {
                 Ok(connected) => {
-                    if known != Some(place) {
-                        self.reached(address, place);
-                    }
+                    self.update(address, |host| host.reached = Some(place));
                     return Ok(connected);
                 }
                 Err(error) => failed = error,
@@ -77,56 +98,46 @@ impl KnownAddresses {
         Err(failed)
     }
 
-    /// The addresses of a host, or `reached` if its name does not resolve in time.
-    async fn resolve_or(
-        &self,
-        address: &str,
-        resolve: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
-        reached: SocketAddr,
-    ) -> Vec<SocketAddr> {
-        match timeout(RESOLVE_WITHIN, self.lookup(address, resolve)).await {
-            Ok(Ok(Some(found))) if !found.is_empty() => found,
-            _ => {
-                probe::sometimes("connected without a name");
-                tracing::debug!(address, %reached, "the name does not resolve: connecting to where it was last reached");
-                vec![reached]
-            }
-        }
+    fn fallback(&self, address: &str) -> Vec<SocketAddr> {
+        self.lock().get(address).map(Host::fallback).unwrap_or_default()
     }
 
-    /// The lookup that runs for this host, or a new one.
-    fn lookup(
+    /// Waits for the lookup that runs for this host, or starts one.
+    async fn lookup(
         &self,
         address: &str,
         resolve: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
-    ) -> Lookup {
-        let (found, lookup) = oneshot::channel();
+    ) -> io::Result<Vec<SocketAddr>> {
+        let (answer, lookup) = oneshot::channel();
         let lookup = lookup.shared();
-        if let Some(host) = self.lock().get_mut(address) {
-            if let Some(running) = &host.lookup {
-                return running.clone();
-            }
-            host.lookup = Some(lookup.clone());
-        }
-        let (known, address) = (self.clone(), address.to_owned());
-        tokio::spawn(async move {
-            let addresses = resolve.await.ok();
-            if let Some(host) = known.lock().get_mut(&address) {
-                host.lookup = None;
-            }
-            // Whoever waited may have given up.
-            drop(found.send(addresses));
+        let running = self.update(address, |host| {
+            // A lookup has also ended if its runtime has shut down.
+            let running = host.lookup.clone().filter(|lookup| lookup.clone().now_or_never().is_none());
+            host.lookup = running.clone().or_else(|| Some(lookup.clone()));
+            running
         });
-        lookup
+        let lookup = running.flatten().unwrap_or_else(|| {
+            let (known, address) = (self.clone(), address.to_owned());
+            tokio::spawn(async move {
+                let result = resolve.await.map_err(Arc::new);
+                if let Ok(found) = &result
+                    && !found.is_empty()
+                {
+                    known.update(&address, |host| host.resolved.clone_from(found));
+                }
+                // The callers may have stopped waiting.
+                drop(answer.send(result));
+            });
+            lookup
+        });
+        lookup.await.map_err(io::Error::other)?.map_err(|error| io::Error::new(error.kind(), error))
     }
 
-    fn reached(&self, address: &str, place: SocketAddr) {
+    /// Changes the record of a host. `None` if the host is new and the limit of hosts is reached.
+    fn update<T>(&self, address: &str, change: impl FnOnce(&mut Host) -> T) -> Option<T> {
         let mut hosts = self.lock();
-        if let Some(host) = hosts.get_mut(address) {
-            host.reached = place;
-        } else if hosts.len() < HOSTS_MAX {
-            hosts.insert(address.to_owned(), Host { reached: place, lookup: None });
-        }
+        let has_room = hosts.len() < HOSTS_MAX || hosts.contains_key(address);
+        has_room.then(|| change(hosts.entry(address.to_owned()).or_default()))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Host>> {
@@ -177,6 +188,31 @@ mod tests {
             assert_eq!(connect(&known, ready(Ok(vec![place(port)]))).await.unwrap(), place(port));
         }
         assert_eq!(connect(&known, ready(unresolved())).await.unwrap(), place(2));
+    }
+
+    const SLOW: Duration = Duration::from_secs(2);
+
+    async fn slowly(port: u16) -> io::Result<Vec<SocketAddr>> {
+        tokio::time::sleep(SLOW).await;
+        Ok(vec![place(port)])
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_answer_is_used_by_the_next_attempt() {
+        let known = KnownAddresses::default();
+        connect(&known, ready(Ok(vec![place(1)]))).await.unwrap();
+        assert_eq!(connect(&known, slowly(2)).await.unwrap(), place(1));
+        tokio::time::sleep(SLOW).await;
+        assert_eq!(connect(&known, slowly(2)).await.unwrap(), place(2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_host_is_reached_although_each_lookup_outlasts_an_attempt() {
+        let known = KnownAddresses::default();
+        let attempt = || timeout(SLOW / 2, connect(&known, slowly(1)));
+        assert!(attempt().await.is_err());
+        tokio::time::sleep(SLOW).await;
+        assert_eq!(attempt().await.unwrap().unwrap(), place(1));
     }
 
     #[tokio::test]
