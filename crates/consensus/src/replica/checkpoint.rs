@@ -6,7 +6,7 @@ use crate::options::ConsensusOptions;
 use quorate_storage::{Checkpoint, StorageError};
 use quorate_types::NodeId;
 use std::sync::Arc;
-use tokio::sync::MutexGuard;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 /// Confirms wait while changed rows are gathered and written, on all nodes at much the same time. So few of them are written at once,
@@ -31,17 +31,22 @@ impl Replica {
     /// # Errors
     /// When storage fails, or a panic has left the state half-changed: the node must stop.
     pub(crate) async fn checkpoint(&self) -> Result<(), StorageError> {
-        let writing = self.writing.lock().await;
-        self.write_changes(&writing).await
+        self.write_changes().await.map(drop)
     }
 
-    /// The same for whoever is the one that writes.
-    pub(super) async fn write_changes(&self, _writing: &MutexGuard<'_, ()>) -> Result<(), StorageError> {
+    /// Writes a checkpoint. No other checkpoint is written until the returned guard is dropped.
+    ///
+    /// Cancel-safe: a task holds the lock until the changes are durable. Otherwise the next caller could read the store without
+    /// them, or overtake them with a newer checkpoint, and they would be lost.
+    pub(super) async fn write_changes(&self) -> Result<OwnedMutexGuard<()>, StorageError> {
+        let writing = Arc::clone(&self.writing).lock_owned().await;
         let begun = Instant::now();
-        let Some(checkpoint) = self.whole()?.take_checkpoint(begun) else { return Ok(()) };
-        self.storage.checkpoint(checkpoint).await?;
+        let Some(checkpoint) = self.whole()?.take_checkpoint(begun) else { return Ok(writing) };
+        let storage = self.storage.clone();
+        let write = tokio::spawn(async move { storage.checkpoint(checkpoint).await.map(|()| writing) });
+        let writing = write.await.unwrap_or(Err(StorageError::Closed))?;
         self.lock().checkpoint_took = begun.elapsed();
-        Ok(())
+        Ok(writing)
     }
 
     /// When the next checkpoint is due by time; `None` while nothing changed.

@@ -102,13 +102,12 @@ impl Replica {
         probe::sometimes("snapshot built");
     }
 
-    /// Reads the state, as of the newest entry when this is called or a later one. Entries are applied meanwhile.
+    /// Reads the state, as of the newest entry when this is called or a later one. Does not stop entries from being applied. Cancel-safe.
     ///
     /// # Errors
     /// When storage fails, or a panic has left the state half-changed: the node must stop.
     pub(crate) async fn read_state(&self) -> io::Result<(SnapshotMeta, Vec<Row>)> {
-        let writing = self.writing.lock().await;
-        self.write_changes(&writing).await.map_err(io::Error::other)?;
+        let writing = self.write_changes().await.map_err(io::Error::other)?;
         let Recovered { applied, meta, mut rows } =
             self.storage.recovered().await.map_err(io::Error::other)?;
         drop(writing);

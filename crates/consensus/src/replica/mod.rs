@@ -37,7 +37,7 @@ pub(crate) struct Replica {
     bounds: Bounds,
     state: Mutex<State>,
     /// One checkpoint or install at a time: each takes from the state and writes what it took.
-    writing: tokio::sync::Mutex<()>,
+    writing: Arc<tokio::sync::Mutex<()>>,
     applied: watch::Sender<u64>,
     /// Index of the last entry that this replica appended as the leader or took from one; 0 before the first since it runs.
     appended: watch::Sender<u64>,
@@ -150,7 +150,7 @@ impl Replica {
             effects,
             bounds,
             state: Mutex::new(state),
-            writing: tokio::sync::Mutex::new(()),
+            writing: Arc::default(),
             applied,
             appended: watch::Sender::new(0),
             unhurried,

@@ -322,6 +322,16 @@ async fn a_checkpoint_is_due_after_few_rows_and_after_many_when_the_last_one_too
 }
 
 #[tokio::test]
+async fn state_is_current_after_an_earlier_read_was_cancelled() {
+    let mut bench = Bench::new().await;
+    bench.replica.checkpoint().await.unwrap();
+    bench.publish(b"x").await;
+    assert!(bench.replica.read_state().now_or_never().is_none(), "it waits for its checkpoint");
+    let (meta, _) = bench.replica.read_state().await.unwrap();
+    assert_eq!(meta.last_log_id.as_ref().map(log_id), bench.replica.read(Machine::applied));
+}
+
+#[tokio::test]
 async fn rows_stand_in_for_a_snapshot_that_cannot_be_read() {
     let mut bench = Bench::new().await;
     bench.publish(b"x").await;
