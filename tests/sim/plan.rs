@@ -118,6 +118,10 @@ impl Plan {
                 peer: (node.get() > NODES).then(|| host(node.get())),
             },
             join: node.get() > NODES,
+            disk_free_bytes_min: match self.burden {
+                Some(Burden::LowDisk) => crate::faults::DISK_FREE_BYTES_MIN,
+                _ => self.config.disk_free_bytes_min,
+            },
             peers: (1..=NODES).map(|n| (NodeId::new(n), host(n))).collect(),
             ..self.config.clone()
         }
@@ -219,7 +223,7 @@ fn shards(seed: u64) -> u32 {
 
 fn burden(seed: u64) -> Option<Burden> {
     let mut rng = Rng::of(seed, "burden");
-    if rng.percent(20) { rng.pick(&[Burden::Memory, Burden::SlowDisk]) } else { None }
+    if rng.percent(20) { rng.pick(&[Burden::Memory, Burden::LowDisk, Burden::SlowDisk]) } else { None }
 }
 
 /// Each seed leaves some faults out (swarm testing, Groce et al. 2012): what one fault hides from another shows where it is

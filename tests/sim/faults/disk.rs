@@ -7,7 +7,7 @@ use crate::world::World;
 use std::time::Duration;
 
 /// As good as unlimited.
-const ROOM_BYTES: u64 = 1 << 40;
+pub(super) const ROOM_BYTES: u64 = 1 << 40;
 
 pub(super) fn begin(world: &mut World<'_>, kind: Kind, rng: &mut Rng) -> Option<String> {
     let at = rng.pick(&world.up())?;

@@ -12,7 +12,7 @@ mod members;
 mod network;
 mod process;
 
-pub(crate) use leader::{Burden, burden};
+pub(crate) use leader::{Burden, DISK_FREE_BYTES_MIN, burden};
 pub(crate) use network::Links;
 
 use crate::rng::Rng;
