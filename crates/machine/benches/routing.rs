@@ -81,7 +81,7 @@ fn one_match(criterion: &mut Criterion) {
                 let next = || {
                     let mut world = world.borrow_mut();
                     world.settle();
-                    let (op, fragment) = publish(&topic, &[subject(0)], BODY);
+                    let (op, fragment) = publish(&topic, &[subject(bindings / 2)], BODY);
                     world.batch(vec![op], &[fragment])
                 };
                 let apply = |batch: &mut _| world.borrow_mut().apply(batch);

@@ -62,6 +62,8 @@ pub enum Op {
         /// Its record is gone when nothing came for so long (log time). At least 1 min, at most 365 days: what is outside
         /// becomes the nearest of the two.
         timeout: Duration,
+        /// Hash of the user or address whose quota a new producer counts against.
+        owner: KeyHash,
     },
     /// Deletes a producer's record; its session is over (`PRODUCER_EXPIRED`).
     DeleteProducer {

@@ -1,6 +1,7 @@
 //! Named conversations: sessions that a client goes on with after a restart.
 
 use crate::op::ProducerInstance;
+use crate::options::KeyHash;
 use quorate_types::{Millis, ProducerName, Reason, Refusal, SessionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,8 @@ pub(crate) struct Producer {
     pub(crate) began: SessionId,
     /// Its session before this one, and who had opened that.
     pub(crate) former: Option<(SessionId, Option<ProducerInstance>)>,
+    /// Hash of the user or address that opened it first, and whose quota it counts against.
+    pub(crate) owner: KeyHash,
 }
 
 impl Producer {

@@ -56,6 +56,15 @@ impl Session {
         }
     }
 
+    /// The user or address whose quotas the session counts against. `None` for a node.
+    fn owner(&self) -> Option<KeyHash> {
+        match &self.party {
+            Party::Client { owner, .. } => Some(*owner),
+            Party::Producer(producer) => Some(producer.owner),
+            Party::Node { .. } => None,
+        }
+    }
+
     /// The session under which the rows of its answers lie. `id`: its own.
     pub(crate) fn pages_of(&self, id: SessionId) -> SessionId {
         self.producer().map_or(id, |producer| producer.began)
@@ -71,6 +80,15 @@ pub(crate) enum Admission {
     Reply(Reply),
 }
 
+/// The sessions and kept answers of one user or address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// Sessions that do not belong to a producer.
+    pub(crate) sessions: u32,
+    pub(crate) producers: u32,
+    answer_bytes: usize,
+}
+
 /// All conversations of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sessions {
@@ -81,9 +99,9 @@ pub(crate) struct Sessions {
     /// When clients' sessions end. Derived.
     ends: Agenda<SessionId>,
     pub(crate) producers: Producers,
-    /// How many sessions each owner has. Derived.
-    owners: BTreeMap<KeyHash, u32>,
-    /// Bytes of the answers of all sessions. Derived.
+    /// Derived.
+    owners: BTreeMap<KeyHash, Usage>,
+    /// Bytes of the answers of all owners. Derived.
     answer_bytes: usize,
 }
 
@@ -113,9 +131,8 @@ impl Sessions {
         dirty.insert(RowKey::Session(former));
         self.note_fenced(before.as_ref(), dirty);
         let id = self.open(party, now, dirty);
-        if let (Some(before), Some(session)) = (before, self.open.get_mut(&id)) {
-            self.answer_bytes += before.answers.bytes();
-            (session.last, session.answers) = (before.last, before.answers);
+        if let Some((before, session)) = before.and_then(|before| Some((before, self.take(id)?))) {
+            self.insert(id, Session { last: before.last, answers: before.answers, ..session });
         }
         id
     }
@@ -131,9 +148,15 @@ impl Sessions {
     /// Puts a session back that was stored.
     pub(crate) fn insert(&mut self, id: SessionId, session: Session) {
         self.ends.set(id, session.ends());
-        self.answer_bytes += session.answers.bytes();
+        if let Some(owner) = session.owner() {
+            let usage = self.owners.entry(owner).or_default();
+            usage.sessions += u32::from(session.producer().is_none());
+            usage.producers += u32::from(session.producer().is_some());
+            usage.answer_bytes += session.answers.bytes();
+            self.answer_bytes += session.answers.bytes();
+        }
         match &session.party {
-            Party::Client { owner, .. } => *self.owners.entry(*owner).or_default() += 1,
+            Party::Client { .. } => {}
             Party::Node { node, .. } => drop(self.nodes.insert(*node, id)),
             Party::Producer(producer) => self.producers.insert(id, producer),
         }
@@ -143,15 +166,19 @@ impl Sessions {
     fn take(&mut self, id: SessionId) -> Option<Session> {
         let session = self.open.remove(&id)?;
         self.ends.set(id, None);
-        self.answer_bytes -= session.answers.bytes();
-        match &session.party {
-            Party::Client { owner, .. } => {
-                let left = self.of_owner(*owner).saturating_sub(1);
-                self.owners.insert(*owner, left);
-                if left == 0 {
-                    self.owners.remove(owner);
-                }
+        if let Some(owner) = session.owner()
+            && let Some(usage) = self.owners.get_mut(&owner)
+        {
+            usage.sessions -= u32::from(session.producer().is_none());
+            usage.producers -= u32::from(session.producer().is_some());
+            usage.answer_bytes -= session.answers.bytes();
+            self.answer_bytes -= session.answers.bytes();
+            if *usage == Usage::default() {
+                self.owners.remove(&owner);
             }
+        }
+        match &session.party {
+            Party::Client { .. } => {}
             Party::Node { node, .. } => drop(self.nodes.remove(node)),
             Party::Producer(producer) => self.producers.remove(producer),
         }
@@ -219,7 +246,10 @@ impl Sessions {
         id
     }
 
-    /// Notes the reply to the operation that was admitted. Nothing if the operation ended its own session.
+    /// Notes the reply to the operation that was admitted. Does nothing if the operation ended its own session.
+    ///
+    /// An owner may use as much of [`Limits::answer_bytes_max`] as it leaves free, so one owner alone takes half. Beyond that, each of
+    /// its sessions keeps only a small share. Sessions of nodes carry the operations of all users, and are exempt.
     pub(crate) fn answer(
         &mut self,
         id: SessionId,
@@ -228,20 +258,27 @@ impl Sessions {
         limits: &Limits,
         dirty: &mut Changes,
     ) {
-        let budget = limits.answer_bytes_max as usize;
-        // The shares of all sessions that there may be make up the budget once more.
-        let share = budget / limits.sessions_max.max(1) as usize;
-        let share = if self.answer_bytes > budget { share } else { usize::MAX };
         let Some(session) = self.open.get_mut(&id) else { return };
+        let usage = session.owner().and_then(|owner| self.owners.get_mut(&owner));
+        let budget = limits.answer_bytes_max as usize;
+        let share = match &usage {
+            // The shares of all sessions that there may be make up the budget once more.
+            Some(usage) if usage.answer_bytes + self.answer_bytes > budget => {
+                budget / limits.sessions_max.max(1) as usize
+            }
+            _ => usize::MAX,
+        };
         session.last = session.last.saturating_add(1);
         session.seen = now;
         dirty.insert(RowKey::Session(id));
-        let pages = session.pages_of(id);
-        self.answer_bytes -= session.answers.bytes();
+        let (pages, before) = (session.pages_of(id), session.answers.bytes());
         session.answers.push(session.last, reply, (limits.answers_max, share), |page| {
             dirty.insert(RowKey::Answers(pages, page));
         });
-        self.answer_bytes += session.answers.bytes();
+        if let Some(usage) = usage {
+            usage.answer_bytes = usage.answer_bytes - before + session.answers.bytes();
+            self.answer_bytes = self.answer_bytes - before + session.answers.bytes();
+        }
         self.ends.set(id, session.ends());
     }
 
@@ -251,15 +288,13 @@ impl Sessions {
 
     /// Puts a page of answers back that was stored.
     pub(crate) fn insert_answers(&mut self, id: SessionId, first: u64, page: AnswerPage) {
-        if let Some(session) = self.open.get_mut(&id) {
-            self.answer_bytes -= session.answers.bytes();
+        if let Some(mut session) = self.take(id) {
             session.answers.insert(first, page);
-            self.answer_bytes += session.answers.bytes();
+            self.insert(id, session);
         }
     }
 
-    /// How many sessions an owner has.
-    pub(crate) fn of_owner(&self, owner: KeyHash) -> u32 {
+    pub(crate) fn usage_of(&self, owner: KeyHash) -> Usage {
         self.owners.get(&owner).copied().unwrap_or_default()
     }
 
@@ -397,7 +432,7 @@ mod tests {
         let kept: usize = sessions.open.values().map(|session| session.answers.bytes()).sum();
         assert_eq!(kept, sessions.answer_bytes);
         assert!(kept > 0 && kept <= 40_000 + 2 * bytes.len(), "{kept}");
-        assert_eq!(sessions.of_owner(KeyHash::NONE), 50);
+        assert_eq!(sessions.usage_of(KeyHash::NONE).sessions, 50);
         for id in sessions.open.keys().copied().collect::<Vec<_>>() {
             sessions.end(id, &mut Changes::default());
         }

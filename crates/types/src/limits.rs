@@ -34,13 +34,14 @@ pub struct Limits {
     pub sessions_max: u32,
     /// Of these, sessions that one user has opened, or one address where nobody says who they are. Default 10,000.
     pub sessions_per_owner_max: u32,
-    /// Producers of one shard. Default 1,000: each keeps its answers (some 15 bytes each, at most 16 MiB) for as long as its
-    /// record lives.
+    /// Producers of one shard. Default 10,000.
     pub producers_max: u32,
+    /// Producers that one user has created, or one address if clients do not authenticate. Default 1,000.
+    pub producers_per_owner_max: u32,
     /// Answers kept per session for repeats. Default 10,000; an older repeat is answered `DUPLICATE`.
     pub answers_max: u32,
-    /// Bytes of the answers that all sessions of one shard keep for repeats. Default 256 MiB. Beyond that each session keeps no more
-    /// than its share of as much again; an older repeat is answered `DUPLICATE`.
+    /// Bytes of the answers that all clients of one shard keep for repeats. Default 256 MiB. A user may use as much as it leaves free.
+    /// Beyond that, each of its sessions keeps this budget divided by `sessions_max`; an older repeat is answered `DUPLICATE`.
     pub answer_bytes_max: u32,
     /// Steps of work of one operation: filters that match a message, subscriptions that get it, leases that end. An operation with more is
     /// refused; an entry whose operations have taken so many together takes no further one. Default 4,000,000: some 0.2 s.
@@ -71,7 +72,8 @@ impl Default for Limits {
             credit_max: 10_000,
             sessions_max: 100_000,
             sessions_per_owner_max: 10_000,
-            producers_max: 1_000,
+            producers_max: 10_000,
+            producers_per_owner_max: 1_000,
             answers_max: 10_000,
             answer_bytes_max: 256 << 20,
             steps_max: 4_000_000,

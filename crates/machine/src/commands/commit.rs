@@ -160,23 +160,24 @@ impl Shard {
         &self,
         endings: &[Ending<'_>],
         (publishes, admitted): (&Publishes, &[Admitted]),
-        ctx: &Context<'_>,
+        ctx: &mut Context<'_>,
     ) -> Result<(), Refusal> {
         if self.limited.rejecting == 0 {
             return Ok(());
         }
-        let mut coming = Coming::default();
+        let (mut coming, mut steps_left) = (Coming::default(), ctx.steps_left());
         for Ending { consumer, subscription, settlement, .. } in endings {
-            self.foresee(*consumer, *subscription, settlement, &mut coming, ctx);
+            self.foresee(*consumer, *subscription, settlement, &mut coming, &mut steps_left, ctx);
         }
         let new = publishes.iter().zip(admitted).filter(|(_, admitted)| !admitted.known);
         let new: Vec<(PublishView<'_>, &Admitted)> = new.collect();
         let routed = new.iter().filter_map(|(publish, admitted)| Some((publish, admitted.routing.as_ref()?)));
-        self.check_backlogs(routed, &coming)
+        // A commit that is applied counts the steps of its dead letters when it stores them.
+        self.check_backlogs(routed, &coming).inspect_err(|_| ctx.count_steps(ctx.steps_left() - steps_left))
     }
 
     /// The consumer with that identity; one that is leaving holds nothing any more, as far as it knows.
-    fn holder(&self, subscription: SubscriptionId, token: &ConsumerToken) -> Option<ConsumerId> {
+    pub(crate) fn holder(&self, subscription: SubscriptionId, token: &ConsumerToken) -> Option<ConsumerId> {
         let state = self.subscriptions.get(&subscription)?;
         state.identities.get(token).copied().filter(|id| state.consumers.contains(id))
     }

@@ -4,6 +4,7 @@ use super::limit;
 use crate::applied::{Answer, Reply};
 use crate::machine::Machine;
 use crate::op::ProducerInstance;
+use crate::options::KeyHash;
 use crate::producers::Producer;
 use crate::sessions::Party;
 use crate::shard::Context;
@@ -21,6 +22,7 @@ impl Machine {
     pub(crate) fn open_producer(
         &mut self,
         name: &ProducerName,
+        owner: KeyHash,
         instance: Option<ProducerInstance>,
         timeout: Duration,
         ctx: &mut Context<'_>,
@@ -28,7 +30,7 @@ impl Machine {
         self.shard_only()?;
         let timeout = timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
         let session = match self.sessions.producer(name) {
-            None => self.begin_producer(name, instance, timeout, ctx)?,
+            None => self.begin_producer(name, owner, instance, timeout, ctx)?,
             Some((session, producer)) if instance.is_some() && producer.instance == instance => {
                 probe::sometimes("producer opened by the same one again");
                 self.sessions.see(session, ctx.now, ctx.dirty);
@@ -62,6 +64,7 @@ impl Machine {
     fn begin_producer(
         &mut self,
         name: &ProducerName,
+        owner: KeyHash,
         instance: Option<ProducerInstance>,
         timeout: Duration,
         ctx: &mut Context<'_>,
@@ -71,8 +74,16 @@ impl Machine {
         if self.sessions.producers.sessions().len() >= max as usize {
             return Err(limit("the number of producers", max));
         }
+        let max = ctx.limits.producers_per_owner_max;
+        if self.sessions.usage_of(owner).producers >= max {
+            let text = format!(
+                "producer {name} was not created: this user or address has {max} producers on the shard, which is the limit; delete unused producers"
+            );
+            return Err(Refusal::new(Reason::LimitReached, text));
+        }
         let began = self.sessions.next_id();
-        let producer = Producer { name: name.clone(), timeout, epoch: 1, instance, began, former: None };
+        let producer =
+            Producer { name: name.clone(), timeout, epoch: 1, instance, began, former: None, owner };
         Ok(self.sessions.open(Party::Producer(Box::new(producer)), ctx.now, ctx.dirty))
     }
 }

@@ -18,7 +18,7 @@ impl Machine {
     pub(crate) fn open_session(&mut self, owner: KeyHash, timeout: Duration, ctx: &mut Context<'_>) -> Reply {
         self.check_sessions(ctx)?;
         let max = ctx.limits.sessions_per_owner_max;
-        if self.sessions.of_owner(owner) >= max {
+        if self.sessions.usage_of(owner).sessions >= max {
             let text = format!(
                 "this user or address has {max} open sessions with the shard, which is the limit: close some, or wait until idle ones expire"
             );

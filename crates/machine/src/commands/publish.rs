@@ -5,7 +5,7 @@ use crate::applied::{Answer, Appended, Discarded, Reply};
 use crate::block;
 use crate::config::TopicConfig;
 use crate::op::Publish;
-use crate::options::{KeyHash, Label, MessageOptions};
+use crate::options::{KeyHash, MessageOptions};
 use crate::publishes::{PublishView, RunView, Runs};
 use crate::rows::RowKey;
 use crate::shard::{
@@ -68,10 +68,8 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) -> Result<Option<Routing>, Refusal> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
-        let steps_left = ctx.steps_left();
-        let routing = self.routing(id, publish.runs, steps_left);
-        ctx.count_steps(routing.as_ref().map_or(steps_left, |routing| routing.steps));
-        routing.map(Some).map_err(|_| {
+        let routing = ctx.with_steps_left(|steps_left| self.routing_within(id, publish.runs, steps_left));
+        routing.map(Some).ok_or_else(|| {
             probe::sometimes("publish refused for its work");
             let (topic, count) = (publish.topic, publish.count());
             let text = format!(
@@ -215,8 +213,9 @@ impl Shard {
         ttl: Option<Duration>,
         ctx: &mut Context<'_>,
     ) {
-        let plain = ttl.is_none() && runs.into_iter().all(|run| run.options.is_plain());
-        let numbered = if plain || routes.is_empty() { None } else { Some(NumberedRuns::new(runs)) };
+        let timed = !routes.is_empty() && runs.into_iter().any(|run| run.options.have_times());
+        let (mut numbered, mut plain) = (None, None);
+        let common_label = MessageOptions::default().label(ctx.now, ttl);
         for routes in routes.chunk_by(|a, b| a.0 == b.0) {
             if first_offset % 50 == 49 && probe::planted("one publish in fifty is not routed") {
                 continue;
@@ -230,14 +229,18 @@ impl Shard {
                 attempts: 0,
                 label,
             };
+            let differ = timed
+                || (subscription.config.looks_at_options()
+                    && !*plain.get_or_insert_with(|| runs.into_iter().all(|run| run.options.is_plain())));
             for (_, stretch) in routes.iter().copied() {
                 if subscription.weighs() {
                     subscription.weigh(self.topics.get(&id), (first_offset + stretch.0, stretch.1));
                 }
-                let Some(numbered) = &numbered else {
-                    subscription.route(run(stretch, Label::default()), ctx.now, ctx);
+                if !differ {
+                    subscription.route(run(stretch, common_label), ctx.now, ctx);
                     continue;
-                };
+                }
+                let numbered = numbered.get_or_insert_with(|| NumberedRuns::new(runs));
                 let labelled = |options: MessageOptions| {
                     (subscription.label(options.label(ctx.now, ttl)), options.due(ctx.now))
                 };

@@ -128,7 +128,9 @@ pub(super) fn shard() -> Driver {
     driver.op(Op::BindTopic { from: topic("keys"), to: topic("ids"), filters });
     let producer = ProducerName::parse("ann").unwrap();
     let timeout = Duration::from_secs(600);
-    driver.lead(Op::OpenProducer { producer, instance: Some([7; 16]), timeout }).unwrap();
+    driver
+        .lead(Op::OpenProducer { producer, instance: Some([7; 16]), timeout, owner: crate::KeyHash::NONE })
+        .unwrap();
     let consumer = ConsumerId { session: driver.session, number: driver.sequence };
     driver.attach("s-1").unwrap();
     for (to, key, count) in [("orders", &b""[..], 4), ("keys", b"k", 1), ("keys", b"l", 2)] {

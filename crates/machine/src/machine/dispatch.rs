@@ -20,8 +20,8 @@ impl Machine {
         match op {
             Op::Hello { node, boot } => self.hello(*node, *boot, ctx),
             Op::OpenSession { owner, timeout } => self.open_session(*owner, *timeout, ctx),
-            Op::OpenProducer { producer, instance, timeout } => {
-                self.open_producer(producer, *instance, *timeout, ctx)
+            Op::OpenProducer { producer, instance, timeout, owner } => {
+                self.open_producer(producer, *owner, *instance, *timeout, ctx)
             }
             Op::DeleteProducer { producer } => self.delete_producer(producer, ctx),
             Op::CloseSession { session } => self.close_session(*session, ctx),

@@ -1,36 +1,84 @@
 //! How much work an operation is, in the steps of [`quorate_types::Limits::steps_max`].
 
 use super::Machine;
-use crate::op::Op;
-use crate::settlement::Settlement;
-use crate::shard::{STEPS_PER_LEASE, Shard};
-use quorate_types::ConsumerId;
+use crate::op::{CommitSettle, Op};
+use crate::options::MessageOptions;
+use crate::publishes::{RunView, Runs};
+use crate::settlement::{Settlement, Verdict};
+use crate::shard::{STEPS_PER_LEASE, STEPS_PER_ROUTE, Shard};
+use quorate_types::{ConsumerId, TopicId};
 
 /// Steps of an operation that looks through all topics that pass messages on, for each topic: up to 64 others are looked at.
 const STEPS_PER_PASSING_TOPIC: u64 = 20;
 /// Steps that a new binding takes.
 const STEPS_PER_BINDING: u64 = 20;
 
+/// How the steps of routing are estimated.
+#[derive(Clone, Copy)]
+enum Estimate {
+    /// Assumes that every binding matches, which takes no routing.
+    Bound,
+    /// Routes the messages.
+    Routed,
+}
+
 impl Machine {
-    /// About how many steps an operation takes if it is applied now. The leader fills entries by it, so that none of them keeps a
-    /// replica busy for long. Of publishes to topics with many bindings it finds out where the messages go.
+    /// How many of the first operations take at most `steps_max` steps together if they are applied now; at least one. The leader
+    /// fills entries by it, so that no entry keeps a replica busy for long.
+    ///
+    /// Messages are routed for this only if the operations would exceed `steps_max` with every binding matching.
     #[must_use]
-    pub fn steps_of(&self, op: &Op) -> u64 {
-        let beside = self.steps_beside_messages(op);
-        let Some(shard) = self.shard() else { return beside };
-        let steps_max = u64::from(self.limits.steps_max);
-        let publishes = op.publishes().map(|publish| shard.steps_of_publish(&publish, steps_max));
-        let settlements = match op {
-            Op::Settle { consumer, settlements } => shard.steps_of_settle(*consumer, settlements),
-            Op::Commit(commit) => {
-                commit.settles.iter().map(|s| s.settlements.len() as u64 * STEPS_PER_LEASE).sum()
-            }
-            _ => 0,
+    pub fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
+        let count = |estimate| {
+            let mut steps_left = steps_max;
+            let fits = |op: &&&Op| {
+                let steps = self.estimate(op, estimate, steps_left.saturating_add(1));
+                steps_left.checked_sub(steps).map(|left| steps_left = left).is_some()
+            };
+            ops.iter().take_while(fits).count()
         };
-        publishes.fold(beside.saturating_add(settlements), u64::saturating_add)
+        if count(Estimate::Bound) == ops.len() { ops.len() } else { count(Estimate::Routed).max(1) }
     }
 
-    /// What of that does not come from messages. Some changes of topics and subscriptions look through all of them.
+    /// About how many steps an operation takes if it is applied now, up to the limit of one operation.
+    #[must_use]
+    pub fn steps_of(&self, op: &Op) -> u64 {
+        self.estimate(op, Estimate::Routed, self.limits.steps_max.into())
+    }
+
+    /// The steps of an operation, up to `steps_max`. The estimate itself stops after that much work.
+    fn estimate(&self, op: &Op, estimate: Estimate, steps_max: u64) -> u64 {
+        let mut steps = self.steps_beside_messages(op);
+        let Some(shard) = self.shard() else { return steps };
+        let mut add = |part: &dyn Fn(u64) -> u64| {
+            if steps < steps_max {
+                steps = steps.saturating_add(part(steps_max - steps));
+            }
+        };
+        match op {
+            Op::Settle { consumer, settlements } => {
+                add(&|left| shard.steps_of_settle(*consumer, settlements, estimate, left));
+            }
+            Op::Commit(commit) => {
+                for CommitSettle { subscription, token, settlements } in &commit.settles {
+                    let holder =
+                        shard.subscription_names.get(subscription).and_then(|id| shard.holder(*id, token));
+                    let Some(consumer) = holder else { continue };
+                    add(&|left| shard.steps_of_settle(consumer, settlements, estimate, left));
+                }
+            }
+            _ => {}
+        }
+        for publish in op.publishes() {
+            add(&|left| match shard.topic_names.get(publish.topic) {
+                Some(topic) => shard.steps_of_routing(topic, publish.runs, estimate, left),
+                None => STEPS_PER_ROUTE,
+            });
+        }
+        steps.min(steps_max)
+    }
+
+    /// The steps of an operation apart from its publishes and settlements. Some operations visit all topics or subscriptions.
     pub(super) fn steps_beside_messages(&self, op: &Op) -> u64 {
         let Some(shard) = self.shard() else { return 1 };
         let (topics, subscriptions) = (shard.topics.len() as u64, shard.subscriptions.len() as u64);
@@ -41,15 +89,59 @@ impl Machine {
             }
             Op::DeleteTopic { .. } | Op::DeleteSubscription { .. } => 1 + topics + subscriptions,
             Op::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
+            // The leases are granted at the end of the entry.
+            Op::Attach { credit, .. } | Op::SetCredit { credit, .. } => {
+                1 + u64::from(self.limits.credit_max.min(*credit)) * STEPS_PER_LEASE
+            }
+            Op::Detach { consumer, .. } => {
+                1 + shard.consumers.get(consumer).map_or(0, |c| c.leases.len() as u64) * STEPS_PER_LEASE
+            }
             _ => 1,
         }
     }
 }
 
 impl Shard {
-    fn steps_of_settle(&self, consumer: ConsumerId, settlements: &[Settlement]) -> u64 {
-        let leases = self.consumers.get(&consumer).map_or(0, |consumer| consumer.leases.len() as u64);
-        let reach = |s: &Settlement| s.last.saturating_sub(s.first).saturating_add(1).min(leases + 1);
-        settlements.iter().map(reach).fold(0, u64::saturating_add).saturating_mul(STEPS_PER_LEASE)
+    fn steps_of_routing(&self, topic: TopicId, runs: Runs<'_>, estimate: Estimate, steps_max: u64) -> u64 {
+        match estimate {
+            Estimate::Bound => self.routing_steps_bound(topic, runs.counts().count() as u64),
+            Estimate::Routed => {
+                let mut steps_left = steps_max;
+                self.routing_within(topic, runs, &mut steps_left);
+                steps_max - steps_left
+            }
+        }
+    }
+
+    /// The steps for the leases that settlements reach, and for routing the dead letters that they cause.
+    fn steps_of_settle(
+        &self,
+        id: ConsumerId,
+        settlements: &[Settlement],
+        estimate: Estimate,
+        steps_max: u64,
+    ) -> u64 {
+        let Some(consumer) = self.consumers.get(&id) else { return 0 };
+        let Some(subscription) = self.subscriptions.get(&consumer.subscription) else { return 0 };
+        let (mut leases, mut dead_letters) = (0, 0);
+        for settlement in settlements {
+            let messages = settlement.last.saturating_sub(settlement.first).saturating_add(1);
+            leases += messages.min(consumer.leases.len() as u64 + 1);
+            let gives_up = match settlement.verdict {
+                Verdict::Reject => true,
+                Verdict::Nack | Verdict::NackAfter { .. } => subscription.config.is_last(settlement.attempt),
+                Verdict::Ack | Verdict::Extend | Verdict::Release => false,
+            };
+            if gives_up {
+                dead_letters += messages.min(consumer.outstanding);
+            }
+        }
+        let target = if dead_letters > 0 { self.dead_letter_topic(subscription.id) } else { None };
+        let steps_per_letter = target.map_or(0, |target| {
+            let run =
+                RunView { subject: subscription.name.as_str(), count: 1, options: MessageOptions::default() };
+            self.steps_of_routing(target, Runs::Listed(&[run]), estimate, steps_max)
+        });
+        (leases * STEPS_PER_LEASE).saturating_add(dead_letters.saturating_mul(steps_per_letter))
     }
 }

@@ -42,6 +42,7 @@ mod tests {
             instance: Some([7; 16]),
             began: SessionId::new(1),
             former: Some((SessionId::new(2), None)),
+            owner: KeyHash::of(b"anna"),
         };
         let owner = KeyHash::of(b"anna");
         let client = Party::Client { owner, timeout: Duration::from_millis(1_500) };

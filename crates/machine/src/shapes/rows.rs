@@ -54,6 +54,7 @@ fn of_a_group() -> Vec<Shape> {
         instance: Some([7; 16]),
         began: SessionId::new(1),
         former: Some((SessionId::new(2), None)),
+        owner: KeyHash::of(b"anna"),
     };
     let parties = [
         ("client", Party::Client { owner: KeyHash::of(b"anna"), timeout: Duration::from_millis(1_500) }),

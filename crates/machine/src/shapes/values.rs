@@ -140,6 +140,7 @@ fn conversations() -> Vec<Op> {
             producer: producer.clone(),
             instance: Some([7; 16]),
             timeout: Duration::from_secs(3_600),
+            owner: KeyHash::of(b"anna"),
         },
         Op::DeleteProducer { producer },
         Op::CloseSession { session: SessionId::new(300) },
@@ -358,6 +359,7 @@ fn parts() -> Vec<Shape> {
         instance: Some([7; 16]),
         began: SessionId::new(1),
         former: Some((SessionId::new(2), Some([8; 16]))),
+        owner: KeyHash::of(b"anna"),
     };
     let parties = [
         Party::Client { owner: KeyHash::of(b"anna"), timeout: second },

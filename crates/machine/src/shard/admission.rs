@@ -60,12 +60,14 @@ impl Shard {
     }
 
     /// Foresees what a settlement of held leases takes out of its subscription, and where that goes as dead letters.
+    /// Subtracts the same steps from `steps_left` as applying the settlement will.
     pub(crate) fn foresee(
         &self,
         consumer: ConsumerId,
         id: SubscriptionId,
         s: &Settlement,
         coming: &mut Coming,
+        steps_left: &mut u64,
         ctx: &Context<'_>,
     ) {
         let Some(subscription) = self.subscriptions.get(&id).filter(|_| self.limited.rejecting > 0) else {
@@ -86,8 +88,8 @@ impl Shard {
                 Verdict::Nack | Verdict::NackAfter { .. } | Verdict::Extend | Verdict::Release => continue,
             };
             let gone = Gone::from(&lease.part(begin - position, end - begin));
-            let count =
-                death.map_or(gone.count, |reason| self.foresee_deaths(id, &gone, reason, coming, ctx));
+            let count = death
+                .map_or(gone.count, |reason| self.foresee_deaths(id, &gone, reason, coming, steps_left, ctx));
             if subscription.config.backlog.rejects() {
                 let flow = coming.0.entry(id).or_default();
                 flow.leaves.0 += count;
@@ -105,6 +107,7 @@ impl Shard {
         gone: &Gone,
         reason: DeathReason,
         coming: &mut Coming,
+        steps_left: &mut u64,
         ctx: &Context<'_>,
     ) -> u64 {
         let Some(subscription) = self.subscriptions.get(&id) else { return 0 };
@@ -112,7 +115,8 @@ impl Shard {
         let letters = target.map_or_else(Vec::new, |_| self.letters(id, gone, reason, ctx.now));
         let mut stored = 0;
         for (block, run) in letters {
-            let routing = target.and_then(|target| self.routing_of_letters(target, &[run], &block));
+            let routing =
+                target.and_then(|target| self.routing_of_letters(target, &[run], &block, steps_left));
             let Some(routing) = routing else { continue };
             stored += u64::from(block.count);
             self.add_coming(coming, &routing, (block.bytes, block.count), Some(&block));

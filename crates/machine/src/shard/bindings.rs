@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 impl Topic {
     /// Binds a subscription by a selector, or replaces the binding if the selector is bound already.
     pub(crate) fn bind(&mut self, subscription: SubscriptionId, selector: Selector, binding: Binding) {
-        let filter = selector.filter.clone();
+        let (filter, target) = (selector.filter.clone(), target(subscription, &selector));
         let former = self.bindings.entry(subscription).or_default().insert(selector, binding);
         if former.is_none() {
-            self.index.insert(&filter, Target::Subscription(subscription));
+            self.index.insert(&filter, target);
         }
     }
 
@@ -21,7 +21,7 @@ impl Topic {
         if selectors.is_empty() {
             self.bindings.remove(&subscription);
         }
-        self.index.remove(&selector.filter, Target::Subscription(subscription));
+        self.index.remove(&selector.filter, target(subscription, selector));
         Some(binding)
     }
 
@@ -29,7 +29,7 @@ impl Topic {
     pub(crate) fn unbind_all(&mut self, subscription: SubscriptionId) -> BTreeMap<Selector, Binding> {
         let selectors = self.bindings.remove(&subscription).unwrap_or_default();
         for selector in selectors.keys() {
-            self.index.remove(&selector.filter, Target::Subscription(subscription));
+            self.index.remove(&selector.filter, target(subscription, selector));
         }
         selectors
     }
@@ -60,5 +60,12 @@ impl Topic {
             self.index.remove(filter, Target::Topic(to));
         }
         filters
+    }
+}
+
+fn target(subscription: SubscriptionId, selector: &Selector) -> Target {
+    match selector.headers {
+        None => Target::Subscription(subscription),
+        Some(_) => Target::Candidate(subscription),
     }
 }

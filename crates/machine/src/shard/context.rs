@@ -129,6 +129,14 @@ impl<'a> Context<'a> {
         self.steps = self.steps.saturating_add(steps);
     }
 
+    /// Runs `work` with the steps that the present operation may still take, and counts the steps that `work` subtracts.
+    pub(crate) fn with_steps_left<T>(&mut self, work: impl FnOnce(&mut u64) -> T) -> T {
+        let mut steps_left = self.steps_left();
+        let result = work(&mut steps_left);
+        self.count_steps(self.steps_left() - steps_left);
+        result
+    }
+
     /// Notes what left a subscription for good; what goes on where the last one ended becomes one with it.
     pub(crate) fn ended(&mut self, ended: Ended) {
         if self.ended.last_mut().is_none_or(|last| !last.join(&ended)) {

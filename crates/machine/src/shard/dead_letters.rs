@@ -1,7 +1,7 @@
 //! Messages that a subscription gives up: they go to its dead-letter topic, by reference, or stay in it as dead letters.
 
 use super::topic::{Block, Piece};
-use super::{Context, Delayed, Gone, Ready, Routing, Shard, Subscription, Topic};
+use super::{Context, Delayed, Gone, Ready, Routing, STEPS_PER_ROUTE, Shard, Subscription, Topic};
 use crate::ended::Outcome;
 use crate::op::PublishRun;
 use crate::options::MessageOptions;
@@ -19,7 +19,7 @@ impl Shard {
     ///
     /// They go to the dead-letter topic if something stores them there, else they stay in the subscription as dead letters. When
     /// these are at their limit, messages that failed return to the queue; expired ones, and those that give way in a full
-    /// backlog, are dropped.
+    /// backlog, are dropped. Messages also stay in the subscription when the operation has no steps left to route them.
     pub(crate) fn give_up(
         &mut self,
         (id, position): (SubscriptionId, u64),
@@ -41,7 +41,13 @@ impl Shard {
             let place = (id, position + done);
             done += part.count;
             let runs = [run];
-            let Some(routing) = self.routing_of_letters(target, &runs, &block) else {
+            let steps_before = ctx.steps_left();
+            let routing = ctx.with_steps_left(|left| self.routing_of_letters(target, &runs, &block, left));
+            // Routing also uses up transitions, so that timeouts and expiry leave their remaining work to later entries.
+            ctx.spend_some(
+                u32::try_from((steps_before - ctx.steps_left()) / STEPS_PER_ROUTE).unwrap_or(u32::MAX),
+            );
+            let Some(routing) = routing else {
                 probe::sometimes("dead-letter topic stores nothing");
                 self.bury(place, &part, reason, ctx);
                 continue;
@@ -49,9 +55,6 @@ impl Shard {
             let offset = self.topics.get(&target).map_or(0, |topic| topic.next_offset);
             if !probe::planted("a dead letter is lost") {
                 probe::sometimes("dead letter stored");
-                // A dead letter costs what it reaches: the work that is left is for later entries.
-                ctx.spend_some(1 + u32::try_from(routing.routes()).unwrap_or(u32::MAX));
-                ctx.count_steps(routing.steps);
                 self.store(Runs::Plain(&runs), block, &routing, ctx);
             }
             self.conclude(id, part, Outcome::DeadLettered { reason, topic: target, offset }, ctx);
@@ -96,20 +99,21 @@ impl Shard {
     }
 
     /// The dead-letter topic of a subscription, if it has one: that is there, because it cannot be deleted before it.
-    pub(super) fn dead_letter_topic(&self, id: SubscriptionId) -> Option<TopicId> {
+    pub(crate) fn dead_letter_topic(&self, id: SubscriptionId) -> Option<TopicId> {
         let name = self.subscriptions.get(&id)?.config.dead_letter_topic.as_ref()?;
         self.topic_names.get(name.as_str())
     }
 
-    /// Where dead letters go from their topic; `None` if nothing is certain to store them.
+    /// Where dead letters go from their topic; `None` if nothing is certain to store them, or if `steps_left` does not suffice.
     pub(super) fn routing_of_letters(
         &self,
         target: TopicId,
         runs: &[PublishRun],
         letters: &Block,
+        steps_left: &mut u64,
     ) -> Option<Routing> {
         let runs = Runs::Plain(runs);
-        let routing = self.routing(target, runs, u64::MAX).ok()?;
+        let routing = self.routing_within(target, runs, steps_left)?;
         (!self.kept(&routing, runs, Some(letters)).is_empty()).then_some(routing)
     }
 

@@ -66,7 +66,7 @@ pub(crate) use newest::{ClaimedKeys, Newest, NewestOf};
 pub(crate) use origin::Origin;
 pub use peek::{Peek, PeekStates, Peeked, PeekedState};
 pub(crate) use returns::{Ending, ready};
-pub(crate) use routing::{Reached, Route, Routing, STEPS_PER_LEASE};
+pub(crate) use routing::{Reached, Route, Routing, STEPS_PER_LEASE, STEPS_PER_ROUTE};
 pub use sparse::SparseSearch;
 pub(crate) use stretches::{NumberedRuns, Stretch, union, without};
 pub(crate) use subscription::{Lease, Ready, Subscription, Taken};
@@ -210,6 +210,8 @@ impl Shard {
 
     /// What every entry ends with: what is too old or too much goes; grants, retention, entries that nobody needs any more.
     pub(crate) fn finish(&mut self, block: bool, ctx: &mut Context<'_>) {
+        // The dead letters of this phase must not depend on the steps that the last operation has left.
+        ctx.begin_operation();
         let mut changed = BTreeSet::new();
         // What expires or gives way may go to a topic from which others get it.
         while let Some(id) = ctx.subscriptions.pop_first() {

@@ -54,7 +54,7 @@ impl Shard {
     /// first block, and its first offset there. `kept`: gets the messages that are not discarded here.
     fn pass_on(
         &mut self,
-        Reached { topic, here, routes, onward }: &Reached,
+        Reached { topic, here, routes, onward, .. }: &Reached,
         (from, first): (&TopicName, u64),
         runs: &NumberedRuns<'_>,
         block: &Block,
@@ -83,26 +83,15 @@ impl Shard {
     /// newest of their key, or for a subscription. Bindings with headers do not count, because headers are compared later. `letters`: the
     /// block, if they are dead letters.
     pub(crate) fn kept(&self, routing: &Routing, runs: Runs<'_>, letters: Option<&Block>) -> Vec<Stretch> {
-        let (mut kept, mut numbered) = (Vec::new(), None);
-        for Reached { topic, here, routes, .. } in &routing.topics {
-            let Some(topic) = self.topics.get(topic) else { continue };
+        let mut kept = Vec::new();
+        for reached in &routing.topics {
+            let (Some(topic), here) = (self.topics.get(&reached.topic), &reached.here) else { continue };
             if topic.is_retained() {
                 kept.extend_from_slice(here);
                 continue;
             }
-            for (id, stretch) in routes.iter().filter(|(id, _)| !self.is_cycle(letters, *id)) {
-                let Some(selectors) = topic.bindings.get(id) else { continue };
-                if selectors.keys().all(|selector| selector.headers.is_none()) {
-                    kept.push(*stretch);
-                    continue;
-                }
-                let selects = |subject: &str| {
-                    selectors.keys().any(|s| s.headers.is_none() && s.filter.matches(subject))
-                };
-                let numbered = numbered.get_or_insert_with(|| NumberedRuns::new(runs));
-                let selected = numbered.of(*stretch).filter(|(_, run)| selects(run.subject));
-                kept.extend(selected.map(|(at, run)| (at, u64::from(run.count))));
-            }
+            let routes = reached.certain_routes().iter().filter(|(id, _)| !self.is_cycle(letters, *id));
+            kept.extend(routes.map(|(_, stretch)| *stretch));
             if topic.is_compacted() {
                 kept.extend(both(here, &union(keyed(runs))));
             }

@@ -5,21 +5,18 @@
 //! to it. So a topic gets a message once, whatever ways lead there, and what none of its bindings selects is known when its turn comes.
 
 use super::stretches::{Stretch, joined, union, without};
-use super::subject_index::Target;
+use super::subject_index::{SearchBuffers, Target};
 use super::{Shard, Topic};
-use crate::publishes::{PublishView, RunView, Runs};
+use crate::publishes::{RunView, Runs};
 use quorate_types::{SubscriptionId, TopicId, probe};
 use std::collections::BTreeMap;
 
 /// Steps that giving messages to a subscription, or storing them in a topic, counts as. Finding out that a filter matches is one step.
 /// Measured: some 50 ns against 500 ns.
-const STEPS_PER_ROUTE: u64 = 10;
+pub(crate) const STEPS_PER_ROUTE: u64 = 10;
 
 /// The same for a lease that a settlement ends or extends.
 pub(crate) const STEPS_PER_LEASE: u64 = 10;
-
-/// Up to so many targets a topic's publishes are not searched just to say what they cost.
-const FEW_TARGETS: u64 = 8;
 
 /// Consecutive messages that go to a subscription.
 pub(crate) type Route = (SubscriptionId, Stretch);
@@ -32,6 +29,8 @@ pub(crate) struct Reached {
     pub(crate) here: Vec<Stretch>,
     /// Which of them go to which subscription, in the order of the subscriptions. Those that catch up with the topic are among them.
     pub(crate) routes: Vec<Route>,
+    /// The routes by bindings without headers. `None` if these are all of `routes`.
+    certain: Option<Vec<Route>>,
     /// Which of them go on to other topics.
     pub(crate) onward: Vec<Stretch>,
 }
@@ -46,7 +45,7 @@ pub(crate) struct Routing {
 
 /// The publish would take more steps than it may.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TooManySteps;
+struct TooManySteps;
 
 /// Steps that may still be taken.
 struct Steps {
@@ -61,16 +60,35 @@ impl Steps {
     }
 }
 
+impl Reached {
+    /// `selected` is in the order of the targets.
+    fn new(topic: TopicId, here: Vec<Stretch>, selected: &[(Target, Stretch)], onward: Vec<Stretch>) -> Self {
+        let (mut routes, mut candidates) = (Vec::new(), Vec::new());
+        for &(target, stretch) in selected {
+            match target {
+                Target::Subscription(id) => routes.push((id, stretch)),
+                Target::Candidate(id) => candidates.push((id, stretch)),
+                Target::Topic(_) => {}
+            }
+        }
+        if candidates.is_empty() {
+            return Self { topic, here, routes, certain: None, onward };
+        }
+        candidates.extend_from_slice(&routes);
+        Self { topic, here, routes: joined(candidates), certain: Some(routes), onward }
+    }
+
+    /// The routes that do not depend on the headers of a message.
+    pub(crate) fn certain_routes(&self) -> &[Route] {
+        self.certain.as_ref().unwrap_or(&self.routes)
+    }
+}
+
 impl Routing {
     /// Of `count` messages to a topic without bindings.
     pub(crate) fn without_bindings(topic: TopicId, count: u64) -> Self {
-        let reached = Reached { topic, here: vec![(0, count)], routes: Vec::new(), onward: Vec::new() };
+        let reached = Reached::new(topic, vec![(0, count)], &[], Vec::new());
         Self { topics: vec![reached], steps: STEPS_PER_ROUTE }
-    }
-
-    /// How often messages are given to a subscription.
-    pub(crate) fn routes(&self) -> usize {
-        self.topics.iter().map(|reached| reached.routes.len()).sum()
     }
 
     /// All messages that go to a subscription.
@@ -81,22 +99,19 @@ impl Routing {
 
 impl Shard {
     /// Finds out where the messages of a publish to a topic go.
-    pub(crate) fn routing(
-        &self,
-        first: TopicId,
-        runs: Runs<'_>,
-        steps_max: u64,
-    ) -> Result<Routing, TooManySteps> {
+    fn routing(&self, first: TopicId, runs: Runs<'_>, steps_max: u64) -> Result<Routing, TooManySteps> {
         let mut steps = Steps { taken: 0, max: steps_max };
+        steps.take(1)?;
         let whole = vec![(0, runs.counts().map(u64::from).sum())];
-        let mut topics = Vec::new();
+        let mut topics = Vec::with_capacity(1);
         match self.topics.get(&first) {
             Some(state) if state.passes_on() => {
                 let mut to_come = BTreeMap::from([(first, whole)]);
                 for topic in self.behind(first) {
-                    let Some((here, state)) = to_come.remove(&topic).zip(self.topics.get(&topic)) else {
-                        continue;
-                    };
+                    let Some(state) = self.topics.get(&topic) else { continue };
+                    // `behind` has followed each binding to a topic, whether it matches or not.
+                    steps.take(1 + state.onward.len() as u64)?;
+                    let Some(here) = to_come.remove(&topic) else { continue };
                     let twice = probe::planted("what comes on two ways is stored twice");
                     let here = if twice { here } else { union(here) };
                     if !here.is_empty() {
@@ -106,8 +121,7 @@ impl Shard {
             }
             Some(state) => {
                 let selected = state.select(runs, &whole, &mut steps)?;
-                let routes = selected.into_iter().filter_map(to_subscription).collect();
-                topics.push(Reached { topic: first, here: whole, routes, onward: Vec::new() });
+                topics.push(Reached::new(first, whole, &selected, Vec::new()));
             }
             None => {}
         }
@@ -115,15 +129,31 @@ impl Shard {
         Ok(Routing { topics, steps: steps.taken })
     }
 
-    /// About how many steps a publish takes, for whoever fills an entry.
-    pub(crate) fn steps_of_publish(&self, publish: &PublishView<'_>, steps_max: u64) -> u64 {
-        let topic = self.topic_names.get(publish.topic).and_then(|id| self.topics.get(&id));
-        let Some(topic) = topic else { return STEPS_PER_ROUTE };
-        let targets = topic.bindings.len() as u64;
-        if targets <= FEW_TARGETS && !topic.passes_on() {
-            return publish.runs.counts().count() as u64 * (1 + targets) * STEPS_PER_ROUTE;
-        }
-        self.routing(topic.id, publish.runs, steps_max).map_or(steps_max, |routing| routing.steps)
+    /// Routes messages within `steps_left`, and subtracts the steps that this takes. If they do not suffice, none are left.
+    pub(crate) fn routing_within(
+        &self,
+        first: TopicId,
+        runs: Runs<'_>,
+        steps_left: &mut u64,
+    ) -> Option<Routing> {
+        let routing = self.routing(first, runs, *steps_left).ok();
+        *steps_left = routing.as_ref().map_or(0, |routing| *steps_left - routing.steps);
+        routing
+    }
+
+    /// About how many steps a publish of `runs` runs takes if every binding matches. Compares no subject.
+    pub(crate) fn routing_steps_bound(&self, first: TopicId, runs: u64) -> u64 {
+        let of_topic = |id: TopicId| {
+            self.topics.get(&id).map_or(0, |topic| {
+                let targets = (1 + topic.bindings.len() + topic.onward.len()) as u64;
+                targets * (1 + STEPS_PER_ROUTE) + topic.index.subject_filters()
+            })
+        };
+        let steps = match self.topics.get(&first).is_some_and(Topic::passes_on) {
+            true => self.behind(first).into_iter().map(of_topic).sum(),
+            false => of_topic(first),
+        };
+        steps.saturating_mul(runs.max(1))
     }
 
     /// What a topic does with the messages that it gets. Adds to `to_come` what goes on from it.
@@ -136,23 +166,20 @@ impl Shard {
         steps: &mut Steps,
     ) -> Result<Reached, TooManySteps> {
         let selected = state.select(runs, &here, steps)?;
-        let (mut routes, mut onward) = (Vec::new(), Vec::new());
+        let mut onward = Vec::new();
         for &(target, stretch) in &selected {
-            match target {
-                Target::Subscription(id) => routes.push((id, stretch)),
-                Target::Topic(to) => {
-                    onward.push(stretch);
-                    to_come.entry(to).or_default().push(stretch);
-                }
+            if let Target::Topic(to) = target {
+                onward.push(stretch);
+                to_come.entry(to).or_default().push(stretch);
             }
         }
         if let Some(alternate) = self.alternate(&state.config) {
-            let matched = union(selected.into_iter().map(|(_, stretch)| stretch).collect());
+            let matched = union(selected.iter().map(|(_, stretch)| *stretch).collect());
             let rest = without(&here, &matched);
             onward.extend_from_slice(&rest);
             to_come.entry(alternate).or_default().extend(rest);
         }
-        Ok(Reached { topic: state.id, here, routes, onward: union(onward) })
+        Ok(Reached::new(state.id, here, &selected, union(onward)))
     }
 
     /// Messages that differ in what a subscription looks at are stored there one by one.
@@ -162,23 +189,15 @@ impl Shard {
         runs: Runs<'_>,
         steps: &mut Steps,
     ) -> Result<(), TooManySteps> {
-        let timed = runs.into_iter().any(|run| run.options.have_times());
+        let looks = |id| self.subscriptions.get(id).is_some_and(|s| s.config.looks_at_options());
         let is_plain = runs.into_iter().all(|run| run.options.is_plain());
-        let ends: Vec<u64> = match is_plain {
-            true => Vec::new(),
-            false => runs
-                .counts()
-                .scan(0, |end, count| {
-                    *end += u64::from(count);
-                    Some(*end)
-                })
-                .collect(),
-        };
+        let timed = !is_plain && runs.into_iter().any(|run| run.options.have_times());
+        let mut ends: Option<Vec<u64>> = None;
         for Reached { here, routes, .. } in topics {
             let mut pieces = here.len() as u64;
             for (id, (start, count)) in routes {
-                let looks = || self.subscriptions.get(id).is_some_and(|s| s.config.looks_at_options());
-                pieces += if !is_plain && (timed || looks()) {
+                pieces += if !is_plain && (timed || looks(id)) {
+                    let ends = ends.get_or_insert_with(|| run_ends(runs));
                     let before = |at: u64| ends.partition_point(|end| *end <= at);
                     (before(start + count - 1) - before(*start) + 1) as u64
                 } else {
@@ -200,13 +219,14 @@ impl Topic {
         steps: &mut Steps,
     ) -> Result<Vec<(Target, Stretch)>, TooManySteps> {
         let all = self.index.of_all();
-        steps.take(1 + all.len() as u64 * here.len() as u64)?;
+        // Each publish also wakes the subscriptions that are catching up.
+        steps.take(self.catching_up.len() as u64 + all.len() as u64 * here.len() as u64)?;
         let mut selected: Vec<(Target, Stretch)> =
             all.flat_map(|target| here.iter().map(move |stretch| (target, *stretch))).collect();
-        if !self.index.looks_at_subjects() {
+        if self.index.subject_filters() == 0 {
             return Ok(selected);
         }
-        let mut found = Vec::new();
+        let (mut found, mut buffers) = (Vec::new(), SearchBuffers::default());
         let mut rest = here;
         for (subject, stretch) in by_subject(runs) {
             // A topic gets all messages that follow each other with one subject, or none of them.
@@ -219,18 +239,20 @@ impl Topic {
                 continue;
             }
             found.clear();
-            steps.take(self.index.search(subject, steps.max - steps.taken, &mut found))?;
+            steps.take(self.index.search(subject, steps.max - steps.taken, &mut buffers, &mut found))?;
             selected.extend(found.iter().map(|target| (*target, stretch)));
         }
         Ok(joined(selected))
     }
 }
 
-fn to_subscription((target, stretch): (Target, Stretch)) -> Option<Route> {
-    match target {
-        Target::Subscription(id) => Some((id, stretch)),
-        Target::Topic(_) => None,
-    }
+/// The number of the first message after each run.
+fn run_ends(runs: Runs<'_>) -> Vec<u64> {
+    let ends = runs.counts().scan(0, |end, count| {
+        *end += u64::from(count);
+        Some(*end)
+    });
+    ends.collect()
 }
 
 /// Messages that follow each other with one subject.

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub(crate) enum Target {
     Subscription(SubscriptionId),
     Topic(TopicId),
+    /// A subscription, by a binding that also compares headers. These are compared later, so the message may still be dropped.
+    Candidate(SubscriptionId),
 }
 
 /// The filters of a topic, by what they match. Derived from the topic's bindings.
@@ -23,6 +25,8 @@ pub(crate) struct SubjectIndex {
     literal: BTreeMap<Box<str>, Targets>,
     /// Targets of all other filters.
     patterns: Node,
+    /// Number of filters in `literal` and `patterns`.
+    subject_filters: u64,
 }
 
 /// Targets in order, each with the number of its filters that are alike.
@@ -42,6 +46,13 @@ struct Node {
     hash: Option<Box<Node>>,
 }
 
+/// Memory that the searches for several subjects share.
+#[derive(Default)]
+pub(crate) struct SearchBuffers<'a> {
+    reached: Vec<Reached<'a>>,
+    next: Vec<Reached<'a>>,
+}
+
 /// A node that a search has reached.
 #[derive(Clone, Copy)]
 struct Reached<'a> {
@@ -52,6 +63,7 @@ struct Reached<'a> {
 
 impl SubjectIndex {
     pub(crate) fn insert(&mut self, filter: &Filter, target: Target) {
+        self.subject_filters += u64::from(!filter.matches_all());
         if filter.matches_all() {
             self.all.insert(target);
         } else if is_literal(filter) {
@@ -63,6 +75,7 @@ impl SubjectIndex {
 
     /// Takes back one [`Self::insert`] with the same arguments.
     pub(crate) fn remove(&mut self, filter: &Filter, target: Target) {
+        self.subject_filters -= u64::from(!filter.matches_all());
         if filter.matches_all() {
             self.all.remove(target);
         } else if is_literal(filter) {
@@ -82,21 +95,27 @@ impl SubjectIndex {
         self.all.0.iter().map(|(target, _)| *target)
     }
 
-    /// Whether some filter depends on the subject.
-    pub(crate) fn looks_at_subjects(&self) -> bool {
-        !self.literal.is_empty() || !self.patterns.is_empty()
+    /// Number of filters that depend on the subject.
+    pub(crate) fn subject_filters(&self) -> u64 {
+        self.subject_filters
     }
 
     /// Adds the targets of filters that match the subject to `found`, those of `#` excepted. A target comes once for each of its
     /// filters. Answers how many steps the search took; it gives up after about `steps_max`.
-    pub(crate) fn search(&self, subject: &str, steps_max: u64, found: &mut Vec<Target>) -> u64 {
+    pub(crate) fn search<'a>(
+        &'a self,
+        subject: &str,
+        steps_max: u64,
+        buffers: &mut SearchBuffers<'a>,
+        found: &mut Vec<Target>,
+    ) -> u64 {
         let before = found.len();
         let mut steps = 1;
         if let Some(targets) = self.literal.get(subject) {
             targets.add_to(found);
         }
         if !self.patterns.is_empty() {
-            steps += self.patterns.search(subject, steps_max, found);
+            steps += self.patterns.search(subject, steps_max, buffers, found);
         }
         steps + (found.len() - before) as u64
     }
@@ -181,13 +200,20 @@ impl Node {
     }
 
     /// As [`SubjectIndex::search`]: all nodes that the words so far lead to go on with the next word.
-    fn search(&self, subject: &str, steps_max: u64, found: &mut Vec<Target>) -> u64 {
+    fn search<'a>(
+        &'a self,
+        subject: &str,
+        steps_max: u64,
+        SearchBuffers { reached, next }: &mut SearchBuffers<'a>,
+        found: &mut Vec<Target>,
+    ) -> u64 {
         let mut steps = 0;
-        let (mut reached, mut next) = (Vec::new(), Vec::new());
-        Reached { node: self, repeats: false }.add_to(&mut reached);
+        reached.clear();
+        next.clear();
+        Reached { node: self, repeats: false }.add_to(reached);
         for word in words(subject) {
             for at in reached.drain(..) {
-                at.take(word, &mut next);
+                at.take(word, next);
             }
             // A `#` reaches the same node again by each word that it takes. Without this a search could take exponential time.
             if next.len() > 1 {
@@ -198,7 +224,7 @@ impl Node {
             if next.is_empty() || steps > steps_max {
                 return steps;
             }
-            std::mem::swap(&mut reached, &mut next);
+            std::mem::swap(reached, next);
         }
         reached.iter().for_each(|at| at.node.targets.add_to(found));
         steps
@@ -249,7 +275,7 @@ mod tests {
 
     fn find(index: &SubjectIndex, subject: &str) -> Vec<Target> {
         let mut found: Vec<Target> = index.of_all().collect();
-        index.search(subject, u64::MAX, &mut found);
+        index.search(subject, u64::MAX, &mut SearchBuffers::default(), &mut found);
         found.sort_unstable();
         found.dedup();
         found
@@ -305,7 +331,7 @@ mod tests {
         }
         for (subject, matches) in [("a.b.c.d.x7", 1), ("orders.8", 1), ("a.b.9.eu", 1), ("a.b.c.d.e", 0)] {
             let mut found = Vec::new();
-            let steps = index.search(subject, u64::MAX, &mut found);
+            let steps = index.search(subject, u64::MAX, &mut SearchBuffers::default(), &mut found);
             assert_eq!(found.len(), matches, "{subject}");
             assert!(steps < 30, "{subject}: {steps}");
         }
@@ -322,8 +348,8 @@ mod tests {
         }
         let subject = ["a"; 120].join(".");
         let mut found = Vec::new();
-        assert!(index.search(&subject, u64::MAX, &mut found) > 100_000);
-        let steps = index.search(&subject, 1_000, &mut found);
+        assert!(index.search(&subject, u64::MAX, &mut SearchBuffers::default(), &mut found) > 100_000);
+        let steps = index.search(&subject, 1_000, &mut SearchBuffers::default(), &mut found);
         assert!(steps > 1_000 && steps < 10_000, "{steps}");
         assert!(found.is_empty());
     }

@@ -10,9 +10,9 @@ use bytes::{Bytes, BytesMut};
 use quorate_machine::block;
 use quorate_machine::{
     Answer, Backoff, BlockSlice, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity,
-    Effect, Envelope, GatheredBlock, KeptRun, LeaseRun, LooseBlock, Match, MessageOptions, NodeRecord, Op,
-    Origin, Publish, PublishRun, Publishes, Reply, Scan, ScatteredBlocks, SparseSearch, Start,
-    SubscriptionConfig, SubscriptionSetting, TopicConfig, TopicSetting,
+    Effect, Envelope, GatheredBlock, KeptRun, KeyHash, LeaseRun, LooseBlock, Match, MessageOptions,
+    NodeRecord, Op, Origin, Publish, PublishRun, Publishes, Reply, Scan, ScatteredBlocks, SparseSearch,
+    Start, SubscriptionConfig, SubscriptionSetting, TopicConfig, TopicSetting,
 };
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
@@ -49,7 +49,12 @@ pub fn identity(who: u8, epoch: u64) -> Option<ConsumerIdentity> {
 /// Opens a producer as one of a few instances; 0 is none.
 pub fn open_producer(name: &str, instance: u8, ms: u64) -> Op {
     let instance = (instance > 0).then_some([instance; 16]);
-    Op::OpenProducer { producer: producer(name), instance, timeout: Duration::from_millis(ms) }
+    Op::OpenProducer {
+        producer: producer(name),
+        instance,
+        timeout: Duration::from_millis(ms),
+        owner: KeyHash::NONE,
+    }
 }
 
 pub fn producer(name: &str) -> ProducerName {

@@ -3,8 +3,8 @@
 use crate::common::{self, Driver, SHARD, Step};
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, CopiedRow, Envelope, NamespaceRestore, Op, Origin, Reply, Restore, RestoreStep, RestoreToken,
-    ShardCopy,
+    Answer, CopiedRow, Envelope, KeyHash, NamespaceRestore, Op, Origin, Reply, Restore, RestoreStep,
+    RestoreToken, ShardCopy,
 };
 use quorate_types::{NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
 use std::time::Duration;
@@ -28,7 +28,8 @@ fn copy() -> (ShardCopy, Vec<Bytes>) {
     driver.bound(session, "s", "t", "#");
     driver.publish(session, "t", &[("a", 2)]);
     let producer = ProducerName::parse("p").unwrap();
-    let open = Op::OpenProducer { producer, instance: None, timeout: Duration::from_secs(60) };
+    let open =
+        Op::OpenProducer { producer, instance: None, timeout: Duration::from_secs(60), owner: KeyHash::NONE };
     driver.lead(open).0.unwrap();
     let blocks = driver.log.iter().map(|(_, batch)| batch.block.clone()).collect();
     (driver.machine.into_copy().unwrap(), blocks)

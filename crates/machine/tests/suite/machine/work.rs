@@ -1,7 +1,9 @@
 //! What one request and one entry may cost: nobody waits long because somebody else asks for much.
 
-use crate::common::{Driver, SHARD, Step, bind_from, create_subscription, opened, reason};
-use quorate_machine::{Answer, KeyHash, Op, Settlement, Start, SubscriptionConfig, Verdict};
+use crate::common::{self, Driver, SHARD, Step, bind, bind_from, create_subscription, opened, reason};
+use quorate_machine::{
+    Answer, CommitSettle, KeyHash, MessageOptions, Op, Settlement, Start, SubscriptionConfig, Verdict,
+};
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
 
@@ -89,6 +91,129 @@ fn what_an_entry_has_no_time_for_is_done_when_it_is_sent_again() {
     driver.check();
 }
 
+#[test]
+fn an_entry_is_filled_by_the_bindings_that_match() {
+    let (mut driver, session) = narrow(1_000_000);
+    let [matching, unmatched] = ["a", "b"].map(|subject| driver.publish_step(session, "t", &[(subject, 1)]));
+    let within =
+        |step: &Step, steps_max| driver.machine.operations_within(&[&step.envelope.op; 10], steps_max);
+    let steps = driver.machine.steps_of(&matching.envelope.op);
+    assert_eq!([0, 3 * steps - 1, 3 * steps, 100 * steps].map(|max| within(&matching, max)), [1, 2, 3, 10]);
+    assert_eq!(within(&unmatched, 3 * steps), 10);
+}
+
+#[test]
+fn the_estimate_of_a_request_stops_when_its_budget_is_used_up() {
+    let (mut driver, session) = narrow(2_000);
+    let parts: Vec<(&str, Vec<(&str, u32)>)> = (0..20).map(|_| ("t", scattered(50))).collect();
+    let step = driver.publish_each_step(session, &parts);
+    assert_eq!(driver.machine.steps_of(&step.envelope.op), 2_000);
+}
+
+/// A consumer of subscription `s` with 100 leases. The subscription's dead-letter topic has 20 subscriptions.
+fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
+    let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
+    let session = driver.hello(1, 1);
+    driver.topic(session, "t");
+    driver.topic(session, "failed");
+    (0..20).for_each(|number| driver.bound(session, &format!("f{number}"), "failed", "#"));
+    let config =
+        SubscriptionConfig { dead_letter_topic: Some(common::topic("failed")), ..Default::default() };
+    driver.done(session, create_subscription("s", config));
+    driver.done(session, bind("t", "s", "a"));
+    let consumer = ConsumerId { session, number: 1 };
+    let (subscription, identity) = (common::sub("s"), common::identity(1, 1));
+    driver.done(session, Op::Attach { consumer, subscription, credit: 100, priority: 0, identity });
+    driver.publish(session, "t", &scattered(100));
+    (driver, consumer)
+}
+
+/// A settle and a commit that each end all leases of [`consumer_with_dead_letter_topic`].
+fn end_all_leases(consumer: ConsumerId, verdict: Verdict) -> [Op; 2] {
+    let settlements = vec![Settlement { first: 0, last: 99, attempt: 1, verdict }];
+    let token = common::identity(1, 1).unwrap().token;
+    let settle = CommitSettle { subscription: common::sub("s"), token, settlements: settlements.clone() };
+    [Op::Settle { consumer, settlements }, common::commit(vec![settle], std::iter::empty()).0]
+}
+
+#[test]
+fn a_commit_is_estimated_by_the_leases_that_it_reaches() {
+    let (driver, consumer) = consumer_with_dead_letter_topic(1_000_000);
+    let [settle, commit] = end_all_leases(consumer, Verdict::Ack).map(|op| driver.machine.steps_of(&op));
+    assert!(settle > 1_000, "{settle}");
+    assert_eq!(commit, settle);
+}
+
+#[test]
+fn a_reject_is_estimated_with_the_routing_of_its_dead_letters() {
+    let (driver, consumer) = consumer_with_dead_letter_topic(1_000_000);
+    for op in end_all_leases(consumer, Verdict::Reject) {
+        let steps = driver.machine.steps_of(&op);
+        assert!(steps > 100 * 20 * 10, "{steps}");
+    }
+}
+
+#[test]
+fn dead_letters_beyond_the_budget_of_a_request_stay_in_their_subscription() {
+    for request in 0..2 {
+        let (mut driver, consumer) = consumer_with_dead_letter_topic(5_000);
+        let op = end_all_leases(consumer, Verdict::Reject)[request].clone();
+        driver.run(consumer.session, op).0.unwrap();
+        let ledger = driver.subscription("s").ledger;
+        assert!((1..25).contains(&ledger.dead_lettered), "{ledger:?}");
+        assert_eq!(ledger.dead_lettered + ledger.dead, 100);
+        assert_eq!(driver.topic_view("failed").next_offset, ledger.dead_lettered);
+        driver.check();
+    }
+}
+
+/// The shortest of three times for applying a step, because other programs may interrupt the test.
+#[allow(clippy::disallowed_methods, reason = "the test measures work that steps do not count")]
+fn apply_time(driver: &mut Driver, step: impl Fn(&mut Driver) -> Step) -> Duration {
+    let measure = |_| {
+        let step = step(driver);
+        let begun = std::time::Instant::now();
+        driver.run_step(&step).0.unwrap();
+        begun.elapsed()
+    };
+    (0..3).map(measure).min().unwrap()
+}
+
+#[test]
+fn checking_that_a_commit_stores_its_messages_does_not_compare_each_binding() {
+    let (mut driver, session) = Driver::shard();
+    driver.topic(session, "t");
+    driver.bound(session, "s", "t", "z.*");
+    let filters: Vec<String> = (0..999).map(|number| format!("*.x{number}{{all:k=v}}")).collect();
+    let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
+    driver.done(session, bind_from("t", "s", &filters, Start::Latest));
+    let subjects: Vec<String> = (0..5_000).map(|number| format!("z.{number}")).collect();
+    let parts = [("t", subjects.iter().map(|subject| (subject.as_str(), 1)).collect())];
+    let [unchecked, checked] = [false, true].map(|must_store| {
+        apply_time(&mut driver, |driver| {
+            let mut step = driver.commit_step(session, Vec::new(), &parts);
+            let Op::Commit(commit) = &mut step.envelope.op else { panic!("not a commit") };
+            commit.must_store = must_store;
+            step
+        })
+    });
+    assert!(checked < 5 * unchecked, "{checked:?} with the check, {unchecked:?} without");
+}
+
+#[test]
+fn keys_add_no_work_in_subscriptions_that_ignore_keys() {
+    let (mut driver, session) = Driver::shard();
+    driver.topic(session, "t");
+    (0..500).for_each(|number| driver.bound(session, &format!("s{number}"), "t", "#"));
+    let keyed =
+        |number: u32| MessageOptions { key: KeyHash::of(&number.to_le_bytes()), ..Default::default() };
+    let [one_key, many_keys] = [1, 2_000].map(|keys| {
+        let runs: Vec<_> = (0..keys).map(|number| ("a", 2_000 / keys, keyed(number))).collect();
+        apply_time(&mut driver, |driver| driver.publish_with_step(session, "t", &runs))
+    });
+    assert!(many_keys < 5 * one_key, "{many_keys:?} with 2,000 keys, {one_key:?} with one");
+}
+
 /// A consumer with ten thousand leases that do not follow each other.
 fn holder(driver: &mut Driver, session: SessionId) -> ConsumerId {
     driver.topic(session, "t");
@@ -149,4 +274,51 @@ fn one_owner_cannot_take_all_sessions_of_a_shard() {
         loaded.apply(*id, batch);
     }
     assert_eq!(loaded.hash(), driver.machine.hash(), "a snapshot knows whose sessions there are");
+}
+
+/// Opens a session of a user and makes `count` requests in it. Returns whether a repeat of the first one gets its answer.
+fn keeps_answers(driver: &mut Driver, user: &str, count: usize) -> bool {
+    let open = Op::OpenSession { owner: KeyHash::of(user.as_bytes()), timeout: Duration::from_secs(60) };
+    let session = opened(&driver.lead(open).0);
+    keeps_answers_of(driver, session, count)
+}
+
+fn keeps_answers_of(driver: &mut Driver, session: SessionId, count: usize) -> bool {
+    let purge = Op::Purge { subscription: common::sub("missing") };
+    let steps: Vec<Step> = (0..count).map(|_| driver.step(session, purge.clone())).collect();
+    let first = driver.apply(&steps).replies.remove(0);
+    driver.run_step(&steps[0]).0 == first
+}
+
+#[test]
+fn one_user_cannot_use_up_the_kept_answers_of_others() {
+    let mut driver = Driver::with_limits(SHARD, Limits { answer_bytes_max: 50_000, ..Limits::default() });
+    let kept = (0..200).filter(|_| keeps_answers(&mut driver, "anna", 5)).count();
+    assert!((1..200).contains(&kept), "{kept}");
+    assert!(keeps_answers(&mut driver, "bert", 100));
+    assert_eq!(driver.reloaded().image(), driver.machine.image());
+}
+
+#[test]
+fn sessions_of_nodes_keep_their_answers_when_the_budget_is_used_up() {
+    let mut driver = Driver::with_limits(SHARD, Limits { answer_bytes_max: 1_000, ..Limits::default() });
+    assert!(!keeps_answers(&mut driver, "anna", 100));
+    let node = driver.hello(1, 1);
+    assert!(keeps_answers_of(&mut driver, node, 100));
+}
+
+#[test]
+fn one_owner_cannot_take_all_producers_of_a_shard() {
+    let mut driver = Driver::with_limits(SHARD, Limits { producers_per_owner_max: 1, ..Limits::default() });
+    let open = |driver: &mut Driver, user: &str, name: &str| {
+        let (producer, owner) = (common::producer(name), KeyHash::of(user.as_bytes()));
+        reason(&driver.lead(Op::OpenProducer { producer, instance: None, timeout: Duration::ZERO, owner }).0)
+    };
+    assert_eq!(open(&mut driver, "anna", "p"), None);
+    assert_eq!(open(&mut driver, "anna", "p"), None, "opening it again needs no quota");
+    driver.machine = driver.reloaded();
+    assert_eq!(open(&mut driver, "anna", "q"), Some(Reason::LimitReached));
+    assert_eq!(open(&mut driver, "bert", "q"), None);
+    driver.lead(Op::DeleteProducer { producer: common::producer("p") }).0.unwrap();
+    assert_eq!(open(&mut driver, "anna", "r"), None);
 }

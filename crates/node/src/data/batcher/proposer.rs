@@ -24,8 +24,9 @@ pub(crate) trait Proposer: Send + Sync + 'static {
     /// The retryable refusal to answer with when not.
     fn ready(&self) -> Result<(), Refusal>;
 
-    /// About how many steps of work an operation is ([`quorate_types::Limits::steps_max`]).
-    fn steps(&self, op: &Op) -> u64;
+    /// How many of the first operations fit an entry with `steps_max` steps of work ([`quorate_types::Limits::steps_max`]).
+    /// May wait for an entry that is being applied.
+    fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize;
 
     /// The leader's time, for the next entry.
     fn stamp(&self) -> Millis;
@@ -66,8 +67,8 @@ impl Proposer for GroupProposer {
         Err(Refusal::new(Reason::NotLeader, format!("this node does not lead group {}", self.group.id())))
     }
 
-    fn steps(&self, op: &Op) -> u64 {
-        self.group.read(|machine| machine.steps_of(op))
+    fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
+        self.group.read(|machine| machine.operations_within(ops, steps_max))
     }
 
     fn stamp(&self) -> Millis {

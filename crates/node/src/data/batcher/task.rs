@@ -39,8 +39,7 @@ pub(crate) struct BatcherOptions {
 impl BatcherOptions {
     /// What one entry takes.
     fn entry_max(&self) -> Size {
-        let Self { entry_bytes_max: bytes, entry_messages_max: messages, entry_steps_max: steps, .. } = *self;
-        Size { bytes, messages, steps }
+        Size { bytes: self.entry_bytes_max, messages: self.entry_messages_max }
     }
 }
 
@@ -138,8 +137,7 @@ impl Batcher {
         let Ok(room) = Arc::clone(&self.room).acquire_many_owned(room).await else {
             return submission.reply.tell(Outcome::Retry(stopping()));
         };
-        let steps = self.proposer.steps(&submission.envelope.op);
-        let held = Held::new(submission, steps, room, spans);
+        let held = Held::new(submission, room, spans);
         if let Err(mpsc::error::SendError(held)) = self.tx.send(held).await {
             held.submission.reply.tell(Outcome::Retry(stopping()));
         }
@@ -228,7 +226,11 @@ impl Task {
     }
 
     async fn cut(&mut self) {
-        let Taken { ops, fragments, proposers } = self.waiting.take();
+        let count = match self.waiting.ops().as_slice() {
+            [_] => 1,
+            ops => self.proposer.operations_within(ops, self.options.entry_steps_max).max(1),
+        };
+        let Taken { ops, fragments, proposers } = self.waiting.take(count, self.options.entry_max());
         let bytes = entry::encode_parts(self.proposer.stamp(), &ops, &fragments);
         let block = !fragments.is_empty();
         self.metrics.entry_cut(ops.len(), bytes.len());

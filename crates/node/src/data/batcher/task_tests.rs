@@ -35,6 +35,8 @@ struct FakeProposer {
     cuts: mpsc::UnboundedSender<Cut>,
     /// Of each operation.
     steps: AtomicU64,
+    /// How often the batcher has asked for the steps of operations.
+    estimates: AtomicU64,
     refuse: Mutex<Option<Refusal>>,
 }
 
@@ -43,8 +45,9 @@ impl Proposer for FakeProposer {
         self.refuse.lock().unwrap().clone().map_or(Ok(()), Err)
     }
 
-    fn steps(&self, _: &Op) -> u64 {
-        self.steps.load(Ordering::Relaxed)
+    fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
+        self.estimates.fetch_add(1, Ordering::Relaxed);
+        ops.len().min(usize::try_from(steps_max / self.steps.load(Ordering::Relaxed)).unwrap())
     }
 
     fn stamp(&self) -> Millis {
@@ -74,8 +77,12 @@ struct World {
 impl World {
     fn new(options: BatcherOptions) -> Self {
         let (cuts_tx, cuts) = mpsc::unbounded_channel();
-        let proposer =
-            Arc::new(FakeProposer { cuts: cuts_tx, steps: AtomicU64::new(1), refuse: Mutex::new(None) });
+        let proposer = Arc::new(FakeProposer {
+            cuts: cuts_tx,
+            steps: AtomicU64::new(1),
+            estimates: AtomicU64::new(0),
+            refuse: Mutex::new(None),
+        });
         let metrics = DataMetrics::new(&mut prometheus_client::registry::Registry::default());
         let stop = CancellationToken::new();
         let batcher = Batcher::spawn(proposer.clone(), options, metrics, stop.clone());
@@ -242,6 +249,29 @@ async fn an_entry_takes_no_more_work_than_it_may_do() {
         sizes.push(world.cut().await.batch.ops.len());
     }
     assert_eq!(sizes, [2, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_is_estimated_once_per_entry_and_not_for_a_single_operation() {
+    let mut world = World::new(BatcherOptions::default());
+    world.tick(0);
+    drop(world.cut().await);
+    assert_eq!(world.proposer.estimates.load(Ordering::Relaxed), 0);
+    (1..=50).for_each(|id| world.tick(id));
+    assert_eq!(world.cut().await.batch.ops.len(), 50);
+    assert_eq!(world.proposer.estimates.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn operations_keep_their_order_when_an_entry_is_limited_by_work_and_by_messages() {
+    let options = BatcherOptions { entry_steps_max: 2, entry_messages_max: 4, ..BatcherOptions::default() };
+    let mut world = World::new(options);
+    for (id, fragment) in (0..).zip([b"a", b"b", b"c", b"d", b"e"]) {
+        world.publish(id, if id == 3 { 4 } else { 1 }, fragment);
+    }
+    for block in ["ab", "c", "d", "e"] {
+        assert_eq!(world.cut().await.batch.block, block);
+    }
 }
 
 /// The largest that a subscription may be bound by.

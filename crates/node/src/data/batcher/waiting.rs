@@ -12,8 +12,6 @@ pub(super) struct Size {
     pub(super) bytes: usize,
     /// An operation without messages counts as one.
     pub(super) messages: u64,
-    /// Of work, see [`quorate_types::Limits::steps_max`].
-    pub(super) steps: u64,
 }
 
 impl Size {
@@ -21,12 +19,11 @@ impl Size {
         Self {
             bytes: self.bytes.saturating_add(other.bytes),
             messages: self.messages.saturating_add(other.messages),
-            steps: self.steps.saturating_add(other.steps),
         }
     }
 
     fn is_within(self, max: Self) -> bool {
-        self.bytes <= max.bytes && self.messages <= max.messages && self.steps <= max.steps
+        self.bytes <= max.bytes && self.messages <= max.messages
     }
 }
 
@@ -41,8 +38,8 @@ pub(super) struct Held {
 }
 
 impl Held {
-    pub(super) fn new(submission: Submission, steps: u64, room: OwnedSemaphorePermit, spans: Spans) -> Self {
-        let size = Size { bytes: submission.bytes(), messages: messages_of(&submission.envelope.op), steps };
+    pub(super) fn new(submission: Submission, room: OwnedSemaphorePermit, spans: Spans) -> Self {
+        let size = Size { bytes: submission.bytes(), messages: messages_of(&submission.envelope.op) };
         Self { submission, size, room, spans }
     }
 
@@ -73,6 +70,8 @@ pub(super) struct Waiting {
     hurried: usize,
     /// The first operation that did not fit: it starts the entry after the next.
     over: Option<Held>,
+    /// The operations in `held` were too much work for the previous entry, so the next entry counts as full.
+    left_over: bool,
 }
 
 /// Those whose operations are in a proposed entry, in its order.
@@ -101,8 +100,8 @@ impl Waiting {
 
     /// Whether the entry takes no more.
     pub(super) fn is_full(&self, max: Size) -> bool {
-        let Size { bytes, messages, steps } = self.size;
-        self.over.is_some() || bytes >= max.bytes || messages >= max.messages || steps >= max.steps
+        let Size { bytes, messages } = self.size;
+        self.over.is_some() || self.left_over || bytes >= max.bytes || messages >= max.messages
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -114,15 +113,17 @@ impl Waiting {
         self.hurried == 0
     }
 
-    /// The entry's content and those to answer; what did not fit is waiting now.
-    pub(super) fn take(&mut self) -> Taken {
-        let held = std::mem::take(&mut self.held);
-        (self.size, self.hurried) = (Size::default(), 0);
-        if let Some(over) = self.over.take() {
-            self.size = over.size;
-            self.hurried = usize::from(over.is_hurried());
-            self.held.push(over);
-        }
+    /// The operations for the next entry, in order.
+    pub(super) fn ops(&self) -> Vec<&Op> {
+        self.held.iter().map(|held| &held.submission.envelope.op).collect()
+    }
+
+    /// Takes the first `count` of [`Self::ops`] for an entry. The others keep waiting.
+    pub(super) fn take(&mut self, count: usize, max: Size) -> Taken {
+        let Self { mut held, over, .. } = std::mem::take(self);
+        let rest = held.split_off(count);
+        self.left_over = !rest.is_empty();
+        rest.into_iter().chain(over).for_each(|held| self.push(held, max));
         let mut ops: Vec<Envelope> = Vec::with_capacity(held.len());
         let mut fragments: Vec<Rope> = Vec::with_capacity(held.len());
         let mut proposers = Vec::with_capacity(held.len());

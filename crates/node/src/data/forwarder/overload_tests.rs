@@ -36,8 +36,8 @@ impl Proposer for SlowLeader {
         Ok(())
     }
 
-    fn steps(&self, op: &Op) -> u64 {
-        self.machine.lock().unwrap().steps_of(op)
+    fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
+        self.machine.lock().unwrap().operations_within(ops, steps_max)
     }
 
     fn stamp(&self) -> Millis {

@@ -118,7 +118,8 @@ impl Publisher for PublisherService {
         &self,
         request: Request<v1::OpenProducerRequest>,
     ) -> Result<Response<v1::OpenProducerResponse>, Status> {
-        self.open_named(request.into_inner()).await.map(Response::new).map_err(|r| self.status(&r))
+        let owner = sessions::owner(&request);
+        self.open_named(request.into_inner(), owner).await.map(Response::new).map_err(|r| self.status(&r))
     }
 
     async fn close_session(

@@ -43,13 +43,14 @@ impl PublisherService {
     pub(super) async fn open_named(
         &self,
         request: v1::OpenProducerRequest,
+        owner: KeyHash,
     ) -> Result<v1::OpenProducerResponse, Refusal> {
         let timeout_ms =
             timeout_or_default(request.timeout_ms, &PRODUCER_TIMEOUT_MS, PRODUCER_TIMEOUT_MS_DEFAULT)?;
         let producer = wire::producer(&request.producer)?;
         let instance = producer_instance(&request.instance)?;
         let group = self.shard(&request.namespace, request.shard, &request.topic).await?.group;
-        let op = Op::OpenProducer { producer, instance, timeout: Duration::from_millis(timeout_ms) };
+        let op = Op::OpenProducer { producer, instance, timeout: Duration::from_millis(timeout_ms), owner };
         match self.gateway.call(group, op, self.gateway.deadline()).await? {
             Answer::ProducerOpened { session, epoch, last } => {
                 let (session, leader) = self.opened(group, session);
