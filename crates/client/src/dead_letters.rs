@@ -21,7 +21,7 @@ impl Client {
     ///
     /// `letters`: which, by their numbers, in ascending order and at most 10,000 ranges. [`Client::peek`] with the state
     /// [`v1::PeekState::Dead`] lists them. Empty: all that exist now, on all shards. In a namespace with several shards, numbers are
-    /// counted on each of them ([`Client::on_shard`]).
+    /// counted per shard, so ranges are refused with `WRONG_SHARD` unless a shard is chosen ([`Client::on_shard`]).
     ///
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer. The messages that
@@ -40,7 +40,7 @@ impl Client {
     /// `positions`: which, by their positions, in ascending order and at most 10,000 ranges. Empty: all, on all shards.
     ///
     /// # Errors
-    /// As [`Client::redrive`].
+    /// As [`Client::redrive`]. `PERMISSION_DENIED` unless the user may configure all names of the namespace.
     pub async fn redrive_to_origin(
         &self,
         subscription: &str,

@@ -19,6 +19,8 @@ pub(crate) enum Need<'a> {
     AnyOf(&'a str, &'a str),
     /// Any permission in the namespace.
     AnySomewhere(&'a str),
+    /// This permission for all topics and subscriptions of the namespace.
+    Throughout(Permission, &'a str),
     /// This permission for everything.
     Everywhere(Permission),
 }
@@ -37,6 +39,9 @@ impl fmt::Display for Need<'_> {
                 write!(f, "any permission for {name:?} in namespace {:?}", ns(namespace))
             }
             Self::AnySomewhere(namespace) => write!(f, "any permission in namespace {:?}", ns(namespace)),
+            Self::Throughout(permission, namespace) => {
+                write!(f, "{permission} for all names (\"#\") in namespace {:?}", ns(namespace))
+            }
             Self::Everywhere(permission) => write!(f, "{permission} for everything"),
         }
     }

@@ -54,6 +54,10 @@ impl Need<'_> {
             Self::AnySomewhere(namespace) => {
                 Permission::ALL.iter().any(|p| grant.permits_somewhere(*p, namespace_or_default(namespace)))
             }
+            Self::Throughout(permission, namespace) => {
+                grant.permits_somewhere(permission, namespace_or_default(namespace))
+                    && grant.names.as_str() == "#"
+            }
             Self::Everywhere(permission) => grant.permits_everywhere(permission),
         }
     }
@@ -102,6 +106,7 @@ mod tests {
         assert!(may(Need::Of(Configure, "shop", "bills")));
         assert!(may(Need::Somewhere(Publish, "")) && !may(Need::Somewhere(Publish, "shop")));
         assert!(may(Need::AnyOf("shop", "bills")) && may(Need::AnySomewhere("shop")));
+        assert!(may(Need::Throughout(Configure, "shop")) && !may(Need::Throughout(Publish, "default")));
         assert!(!may(Need::Everywhere(Administer)) && may(Need::Everywhere(Configure)));
         assert!(!view.permits(&["other".to_owned()], Need::AnySomewhere("shop")));
         assert!(view.permits(&["admin".to_owned()], Need::Everywhere(Administer)));

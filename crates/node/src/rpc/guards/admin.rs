@@ -1,7 +1,7 @@
 //! `quorate.v1.Admin`.
 
 use super::guarded;
-use crate::auth::Need::{self, AnyOf, AnySomewhere, Of, Somewhere};
+use crate::auth::Need::{self, AnyOf, AnySomewhere, Of, Somewhere, Throughout};
 use crate::auth::namespace_or_default;
 use quorate_types::Permission::{Administer, Configure, Consume, Publish};
 use quorate_wire::v1::{self, admin_server::Admin};
@@ -33,6 +33,15 @@ fn configure_subscription(m: &v1::ConfigureSubscriptionRequest) -> Vec<Need<'_>>
         ]);
     }
     needs
+}
+
+/// Messages can return to any subscription of the namespace, and only the shard knows to which ones.
+fn redrive(m: &v1::RedriveDeadLettersRequest) -> Need<'_> {
+    if m.to_origin {
+        Throughout(Configure, &m.namespace)
+    } else {
+        Of(Configure, &m.namespace, &m.subscription)
+    }
 }
 
 fn bound(binding: Option<&v1::Binding>) -> (&str, &str) {
@@ -75,7 +84,7 @@ guarded! {
     describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOf(&m.namespace, &m.subscription)], None;
     list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnySomewhere(&m.namespace)], None;
     purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse: |m| [Of(Configure, &m.namespace, &m.subscription)], on(&m.namespace, &m.subscription);
-    redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [Of(Configure, &m.namespace, &m.subscription)], on(&m.namespace, &m.subscription);
+    redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [redrive(m)], on(&m.namespace, &m.subscription);
     discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse: |m| [Of(Configure, &m.namespace, &m.subscription)], on(&m.namespace, &m.subscription);
     cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse: |m| [Of(Configure, &m.namespace, &m.topic)], on(&m.namespace, &m.topic);
     seek_subscription(SeekSubscriptionRequest) -> SeekSubscriptionResponse: |m| [Of(Configure, &m.namespace, &m.subscription)], on(&m.namespace, &m.subscription);
@@ -101,5 +110,17 @@ mod tests {
         assert_eq!(topic("shop", "payments", Some(&config(""))), [configures]);
         let passes = [configures, Of(Consume, "shop", "payments"), Of(Publish, "shop", "copy")];
         assert_eq!(topic("shop", "payments", Some(&config("copy"))), passes);
+    }
+
+    #[test]
+    fn redrive_to_origin_needs_permission_for_the_whole_namespace() {
+        let request = |to_origin| v1::RedriveDeadLettersRequest {
+            namespace: "shop".to_owned(),
+            subscription: "failed".to_owned(),
+            to_origin,
+            ..Default::default()
+        };
+        assert_eq!(redrive(&request(false)), Of(Configure, "shop", "failed"));
+        assert_eq!(redrive(&request(true)), Throughout(Configure, "shop"));
     }
 }
