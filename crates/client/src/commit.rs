@@ -32,8 +32,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Commit {
-    /// By subscription and identity of the consumer.
-    settles: BTreeMap<(String, Bytes), Vec<Settle>>,
+    /// By subscription, identity of the consumer, and epoch of its attach.
+    settles: BTreeMap<(String, Bytes, u64), Vec<Settle>>,
     publishes: Vec<(String, Message)>,
     /// Where the deliveries lie.
     shards: BTreeSet<u32>,
@@ -101,9 +101,10 @@ impl Commit {
 
     /// As it is sent: the settles in as few ranges as possible, and the messages.
     pub(crate) fn into_parts(self) -> (v1::Commit, Vec<(String, Message)>) {
-        let settle = |((subscription, identity), settles)| v1::CommitSettle {
+        let settle = |((subscription, identity, epoch), settles)| v1::CommitSettle {
             subscription,
             identity,
+            epoch,
             settlements: ranges(settles),
         };
         let settles = self.settles.into_iter().map(settle).collect();

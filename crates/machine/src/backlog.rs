@@ -24,7 +24,7 @@ pub enum WhenFull {
     RejectPublish,
     /// What is there: the oldest messages are dropped, whoever has them, so that the newest stay.
     DropOldest,
-    /// The same, but they go to the dead-letter topic. What came there for this reason before is dropped.
+    /// The same, but they become dead letters.
     DeadLetterOldest,
 }
 

@@ -1,6 +1,6 @@
 //! Settings of topics and subscriptions.
 
-use crate::backlog::BacklogLimit;
+use crate::backlog::{BacklogLimit, WhenFull};
 use crate::backoff::Backoff;
 use quorate_types::TopicName;
 use serde::{Deserialize, Serialize};
@@ -84,7 +84,8 @@ impl Default for SubscriptionConfig {
 }
 
 /// How many dead letters stay in a subscription, and for how long. At the limit nothing is dropped: messages that fail return to
-/// the queue after the longest backoff.
+/// the queue after the longest backoff. Expired and overflowing messages are kept beyond the limit, and their subscription refuses
+/// publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterLimits {
     /// A dead letter is dropped after this time. At least 1 ms.
@@ -132,6 +133,13 @@ pub enum SubscriptionKind {
 }
 
 impl SubscriptionConfig {
+    /// Whether publishes are refused while the dead letters are at their limit. Expired and overflowing messages cannot return to
+    /// the queue, so only refusing new messages bounds the dead letters without dropping any.
+    pub(crate) fn rejects_at_dead_letter_limit(&self) -> bool {
+        let is_automatic = self.dead_letter_expired || self.backlog.when_full == WhenFull::DeadLetterOldest;
+        is_automatic && self.dead_letters.messages_max > 0
+    }
+
     /// Whether an attempt is the last one that a message has.
     pub(crate) fn is_last(&self, attempt: u32) -> bool {
         self.max_attempts.is_some_and(|max| attempt >= max)

@@ -539,6 +539,7 @@ mod tests {
         let settle = CommitSettle {
             subscription: SubscriptionName::parse(&"s".repeat(200)).unwrap(),
             token: [255; ConsumerIdentity::TOKEN_BYTES],
+            epoch: u64::MAX,
             settlements: vec![settlement],
         };
         let commit = Commit { settles: vec![settle; 100], publishes: Publishes::new(&[]), must_store: true };

@@ -29,6 +29,19 @@ pub enum TopicSetting {
 }
 
 impl TopicConfig {
+    /// All settings that can be changed, with the values of this configuration.
+    #[must_use]
+    pub fn into_settings(self) -> Vec<TopicSetting> {
+        vec![
+            TopicSetting::RetentionAge(self.retention_age),
+            TopicSetting::RetentionBytes(self.retention_bytes),
+            TopicSetting::Ttl(self.ttl),
+            TopicSetting::AlternateTopic(self.alternate_topic),
+            TopicSetting::Compacted(self.compacted),
+            TopicSetting::MessageIdWindow(self.message_id_window),
+        ]
+    }
+
     /// A copy in which the given settings are replaced.
     #[must_use]
     pub fn with(&self, settings: &[TopicSetting]) -> Self {
@@ -75,6 +88,24 @@ pub enum SubscriptionSetting {
 }
 
 impl SubscriptionConfig {
+    /// All settings that can be changed, with the values of this configuration.
+    #[must_use]
+    pub fn into_settings(self) -> Vec<SubscriptionSetting> {
+        vec![
+            SubscriptionSetting::LeaseTimeout(self.lease_timeout),
+            SubscriptionSetting::MaxAttempts(self.max_attempts),
+            SubscriptionSetting::Backoff(self.backoff),
+            SubscriptionSetting::DeadLetterTopic(self.dead_letter_topic),
+            SubscriptionSetting::DeadLetterExpired(self.dead_letter_expired),
+            SubscriptionSetting::DeadLetterAge(self.dead_letters.age),
+            SubscriptionSetting::DeadLetterMessagesMax(self.dead_letters.messages_max),
+            SubscriptionSetting::DeadLetterBytesMax(self.dead_letters.bytes_max),
+            SubscriptionSetting::BacklogMessagesMax(self.backlog.messages_max),
+            SubscriptionSetting::BacklogBytesMax(self.backlog.bytes_max),
+            SubscriptionSetting::WhenFull(self.backlog.when_full),
+        ]
+    }
+
     /// A copy in which the given settings are replaced.
     #[must_use]
     pub fn with(&self, settings: &[SubscriptionSetting]) -> Self {

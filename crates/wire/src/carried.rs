@@ -183,6 +183,7 @@ mod tests {
                 settles: vec![CommitSettle {
                     subscription,
                     identity: Bytes::from_static(b"identity"),
+                    epoch: first,
                     settlements: vec![Settlement { first, last: 2 * first, ..Default::default() }],
                 }],
                 must_store: mandatory,

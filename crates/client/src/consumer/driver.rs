@@ -82,7 +82,7 @@ pub(super) async fn attach_first(
 ) -> Result<watch::Receiver<Attachment>, ConsumeError> {
     let (attachment, attached) = watch::channel(Attachment::default());
     let (route, backoff) = (parts.client.nodes.route(), parts.client.backoff());
-    let mut driver = Driver { parts, attachment, epoch: 0, route, backoff, topic: Arc::from("") };
+    let mut driver = Driver { parts, attachment, epoch: 0, credit: 0, route, backoff, topic: Arc::from("") };
     let (started, after) = (Instant::now(), driver.parts.client.options.call_timeout);
     let stream = loop {
         let failure = match driver.attach().await {
@@ -113,6 +113,8 @@ struct Driver {
     attachment: watch::Sender<Attachment>,
     /// Of the newest attach. Each has its own, so that one that was given up and comes late is known as such.
     epoch: u64,
+    /// The credit that was last sent to the node.
+    credit: u32,
     route: Route,
     backoff: Backoff,
     /// The topic of the newest delivery: most have the same one, and share its text.
@@ -171,10 +173,11 @@ impl Driver {
         let late = || Failure::unavailable(format!("{address} did not attach the consumer within {limit:?}"));
         let (requests, queue) = mpsc::channel(STREAM_QUEUE);
         self.epoch += 1;
+        self.credit = self.parts.shared.credit.load(Ordering::Relaxed);
         let attach = v1::Attach {
             namespace: self.parts.client.here(),
             subscription: self.parts.shared.subscription.clone(),
-            credit: self.parts.options.credit,
+            credit: self.credit,
             identity: self.parts.shared.identity.clone(),
             epoch: self.epoch,
             priority: self.parts.options.priority,
@@ -203,7 +206,7 @@ impl Driver {
         let generation = self.attachment.borrow().generation + 1;
         self.parts.shared.settles().attach(generation);
         let v1::Attached { consumer, node, credit } = attached;
-        self.parts.prefetched.attach(credit, self.parts.options.messages_max > 0);
+        self.parts.prefetched.set_limits(credit, self.parts.options.messages_max > 0);
         tracing::debug!(consumer, node, "consumer attached");
         let shard = self.parts.client.shard().unwrap_or_default();
         self.attachment.send_replace(Attachment {
@@ -235,7 +238,11 @@ impl Driver {
         loop {
             let (closed, waiting, in_flight) = self.parts.shared.look();
             let must_stop = closed && flow == Flow::Delivering;
-            let sendable = must_stop || (waiting && in_flight < SETTLES_IN_FLIGHT && retry_at.is_none());
+            let credit = shared.credit.load(Ordering::Relaxed);
+            let has_new_credit = !closed && credit != self.credit;
+            let sendable = must_stop
+                || has_new_credit
+                || (waiting && in_flight < SETTLES_IN_FLIGHT && retry_at.is_none());
             let done = flow == Flow::Stopped && !waiting && in_flight == 0;
             // Answers come behind deliveries, which a caller who waits for an answer does not take.
             let may_read = in_flight > 0 || closed || self.parts.prefetched.has_room();
@@ -259,6 +266,8 @@ impl Driver {
                     if must_stop {
                         flow = Flow::Stopping;
                         permit.send(v1::ConsumeRequest { request: Some(Request::Stop(v1::Stop {})) });
+                    } else if has_new_credit {
+                        permit.send(self.change_credit(credit));
                     } else if let Some(settle) = self.parts.shared.settles().next() {
                         permit.send(v1::ConsumeRequest { request: Some(Request::Settle(settle)) });
                     }
@@ -280,6 +289,13 @@ impl Driver {
                 }
             }
         }
+    }
+
+    /// Adopts a new credit, and returns the request that tells the node.
+    fn change_credit(&mut self, credit: u32) -> v1::ConsumeRequest {
+        self.credit = credit;
+        self.parts.prefetched.set_limits(credit, self.parts.options.messages_max > 0);
+        v1::ConsumeRequest { request: Some(Request::Credit(v1::SetCredit { credit })) }
     }
 
     /// True: a settle has to be sent again, a little later.
@@ -332,7 +348,7 @@ impl Driver {
                     offset: run.first_offset.saturating_add(at),
                     timestamp: Millis::new(run.timestamp_ms),
                     message,
-                    lease: Lease { generation, shared: Arc::clone(&self.parts.shared) },
+                    lease: Lease { generation, epoch: self.epoch, shared: Arc::clone(&self.parts.shared) },
                 }));
             }
         }

@@ -17,7 +17,7 @@ use sources::Source;
 pub(crate) use sources::start;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub struct Attachment {
     pub consumer: String,
     /// The node whose replica delivers.
     pub node: u64,
-    /// The credit, as granted. Of several shards this one's share.
+    /// The credit, as granted when it attached. Of several shards this one's share.
     pub credit: u32,
     /// The shard that it takes from.
     pub shard: u32,
@@ -72,8 +72,10 @@ struct Shared {
     /// attaches again.
     identity: Bytes,
     settles: Mutex<Settles>,
-    /// There is something to settle, or the consumer was closed.
+    /// There is something to settle, the credit was changed, or the consumer was closed.
     asked: Notify,
+    /// The credit that the application wants on this shard; 0 for the node's default.
+    credit: AtomicU32,
     /// Deliveries that the caller took.
     taken: AtomicU64,
 }
@@ -107,6 +109,17 @@ impl Consumer {
     /// The same for each shard, in their order.
     pub fn attachments(&self) -> impl Iterator<Item = watch::Receiver<Attachment>> {
         self.sources.iter().map(|source| source.attachment.clone())
+    }
+
+    /// Replaces the credit on one shard; `shard` is 0 if the namespace has only one. The credit is clamped to between 1 and 10,000.
+    ///
+    /// Messages that are held beyond a lower credit stay leased. Does nothing if the consumer does not take from that shard.
+    pub fn set_credit(&self, shard: u32, credit: u32) {
+        let credit = credit.clamp(1, Limits::default().credit_max);
+        if let Some(source) = self.sources.iter().find(|source| source.attachment.borrow().shard == shard) {
+            source.shared.credit.store(credit, Ordering::Relaxed);
+            source.shared.asked.notify_one();
+        }
     }
 
     /// Detaches: what was asked to be settled is sent and answered first, what is held unsettled returns to the queue.
@@ -177,6 +190,8 @@ pub struct Delivery {
 #[derive(Clone, Debug)]
 struct Lease {
     generation: u64,
+    /// Of the attach that received the message.
+    epoch: u64,
     shared: Arc<Shared>,
 }
 
@@ -234,10 +249,10 @@ impl Delivery {
         self.lease.shared.client.shard().unwrap_or_default()
     }
 
-    /// Who holds it: the subscription, and the identity of its consumer.
-    pub(crate) fn holder(&self) -> (String, Bytes) {
+    /// The subscription, the identity of its consumer, and the epoch of that consumer's attach.
+    pub(crate) fn holder(&self) -> (String, Bytes, u64) {
         let shared = &self.lease.shared;
-        (shared.subscription.clone(), shared.identity.clone())
+        (shared.subscription.clone(), shared.identity.clone(), self.lease.epoch)
     }
 
     fn settle(&self, verdict: v1::Verdict, delay_ms: Option<u64>) -> Settling {

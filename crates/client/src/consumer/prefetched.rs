@@ -39,8 +39,8 @@ impl Prefetched {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the limits of a new attachment.
-    pub(super) fn attach(&self, credit: u32, is_counted: bool) {
+    /// Sets the limits of the current attachment.
+    pub(super) fn set_limits(&self, credit: u32, is_counted: bool) {
         let mut state = self.state();
         (state.credit, state.is_counted) = (credit.max(1) as usize, is_counted);
     }

@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::error::{CallError, ConsumeError};
 use crate::options::ConsumerOptions;
 use quorate_types::Reason;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -102,6 +102,7 @@ async fn source(
         identity: client.draw_identity(),
         settles: Mutex::new(Settles::default()),
         asked: Notify::new(),
+        credit: AtomicU32::new(options.credit),
         taken: AtomicU64::new(0),
     });
     let (closing, closed) = oneshot::channel();

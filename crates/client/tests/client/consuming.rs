@@ -4,7 +4,8 @@ use crate::fake::Fake;
 use bytes::Bytes;
 use futures::future::join_all;
 use quorate_client::{
-    Client, ClientOptions, ConsumeError, Consumer, ConsumerOptions, Delivery, Reason, SettleError,
+    Client, ClientOptions, Commit, ConsumeError, Consumer, ConsumerOptions, Delivery, Message,
+    PublisherOptions, Reason, SettleError,
 };
 use quorate_wire::v1;
 use std::time::Duration;
@@ -117,6 +118,34 @@ async fn a_consumer_attaches_again_and_former_leases_are_not_settled() {
     assert_eq!((again.position, again.attempt), (0, 2));
     assert_eq!(again.reject().await, Ok(()));
     assert_eq!(fake.state().settles.len(), 1);
+}
+
+#[tokio::test]
+async fn commit_names_the_attach_that_received_the_message() {
+    let fake = Fake::default();
+    let (consumer, former) = holding_one(&fake, 1).await;
+    fake.cut.notify_one();
+    timeout(SOON, consumer.attachment().wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
+    let publisher = client_of(&fake).await.publisher(PublisherOptions::default());
+    let commit = Commit::new().ack(&former).publish("t", Message::new("x"));
+    // The fake does not check leases, so only the request matters.
+    drop(timeout(SOON, publisher.commit(commit)).await.unwrap());
+    let state = fake.state();
+    assert_eq!((state.committed[0].epoch, state.attaches[0].epoch, state.attaches[1].epoch), (1, 1, 2));
+}
+
+#[tokio::test]
+async fn changed_credit_is_sent_and_kept_after_a_reconnect() {
+    let fake = Fake::default();
+    let (mut consumer, _held) = holding_one(&fake, 1).await;
+    fake.state().after_credit.insert(5, deliveries(1, 1, 4));
+    consumer.set_credit(0, 5);
+    for position in 1..5 {
+        assert_eq!(next_of(&mut consumer).await.position, position);
+    }
+    fake.cut.notify_one();
+    timeout(SOON, consumer.attachment().wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
+    assert_eq!(fake.state().attaches[1].credit, 5);
 }
 
 #[tokio::test]

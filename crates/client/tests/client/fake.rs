@@ -53,6 +53,10 @@ pub(crate) struct State {
     /// The responses sent before the next settle or stop is answered.
     pub(crate) before_settled: Vec<v1::Deliveries>,
     pub(crate) attaches: Vec<v1::Attach>,
+    /// The settles of all commits.
+    pub(crate) committed: Vec<v1::CommitSettle>,
+    /// The response to a request for each credit.
+    pub(crate) after_credit: BTreeMap<u32, v1::Deliveries>,
     pub(crate) refuse_attach: Option<Reason>,
     /// Producers: the session and the epoch of each.
     pub(crate) producers: BTreeMap<String, (u64, u64)>,
@@ -112,6 +116,7 @@ impl Fake {
         if request.sequence != last + 1 {
             return Err(Refusal::new(Reason::SequenceGap, "an earlier request is missing"));
         }
+        state.committed.extend(request.commit.into_iter().flat_map(|commit| commit.settles));
         let first = v1::TopicMessages {
             topic: request.topic.into(),
             messages: request.messages,
@@ -308,7 +313,13 @@ async fn consume(
                 }
                 send(Consumed::Stopped(v1::Stopped {})).await;
             }
-            _ => {}
+            Some(ConsumeKind::Credit(v1::SetCredit { credit })) => {
+                let deliveries = fake.state().after_credit.remove(&credit);
+                if let Some(deliveries) = deliveries {
+                    send(Consumed::Deliveries(deliveries)).await;
+                }
+            }
+            None => {}
         }
     }
 }

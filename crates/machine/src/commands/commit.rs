@@ -94,7 +94,7 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) -> Result<Vec<Ending<'a>>, Refusal> {
         let mut endings = Vec::new();
-        for CommitSettle { subscription: name, token, settlements } in settles {
+        for CommitSettle { subscription: name, token, epoch, settlements } in settles {
             let subscription = self.subscription_id(name)?;
             let consumer = self.holder(subscription, token).ok_or_else(|| {
                 let text = format!(
@@ -102,6 +102,13 @@ impl Shard {
                 );
                 Refusal::new(Reason::StaleLease, text)
             })?;
+            let identity = self.consumers.get(&consumer).and_then(|consumer| consumer.identity);
+            if *epoch != 0 && identity.is_some_and(|identity| identity.epoch != *epoch) {
+                let text = format!(
+                    "the commit was not applied: the consumer has attached to subscription {name} again since it received the messages"
+                );
+                return Err(Refusal::new(Reason::StaleLease, text));
+            }
             endings.extend(settlements.iter().map(|settlement| Ending {
                 consumer,
                 subscription,

@@ -166,10 +166,14 @@ impl Shard {
         let (first_offset, count, ttl) = (topic.next_offset, block.count, topic.config.ttl);
         let is_cycle =
             |id: &SubscriptionId| self.subscriptions.get(id).is_some_and(|s| block.is_cycle(&s.name));
-        let goes = |(id, _): &&Route| !topic.catching_up.contains_key(id) && !is_cycle(id);
-        let routes = match topic.catching_up.is_empty() && !block.is_dead() {
-            true => Cow::Borrowed(routes),
-            false => routes.iter().filter(goes).copied().collect(),
+        let matched = match block.is_dead() {
+            true => routes.iter().filter(|(id, _)| !is_cycle(id)).copied().collect(),
+            false => Cow::Borrowed(routes),
+        };
+        // A subscription that is catching up receives its messages later, from its cursor.
+        let routes = match topic.catching_up.is_empty() {
+            true => Cow::Borrowed(&*matched),
+            false => matched.iter().filter(|(id, _)| !topic.catching_up.contains_key(id)).copied().collect(),
         };
         block.live = routes.iter().map(|(_, (_, n))| n).sum();
         let weighs = |id| self.subscriptions.get(id).is_some_and(Subscription::weighs);
@@ -192,9 +196,9 @@ impl Shard {
             ctx.topics.insert(id);
         }
         let mut discarded = Vec::new();
-        if !topic.is_retained() && topic.catching_up.is_empty() {
+        if !topic.is_retained() {
             let keyed = if topic.is_compacted() { keyed(runs) } else { Vec::new() };
-            discarded = uncovered(&routes, &keyed, count);
+            discarded = uncovered(&matched, &keyed, count);
             topic.unrouted += without(&discarded, onward).iter().map(|(_, count)| count).sum::<u64>();
         }
         if !topic.catching_up.is_empty() {

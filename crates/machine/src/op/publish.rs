@@ -55,6 +55,9 @@ pub struct CommitSettle {
     pub subscription: SubscriptionName,
     /// Who holds them: the identity under which it is attached now. Nobody else knows it.
     pub token: ConsumerToken,
+    /// Epoch of the attach that received the messages; 0 if the client does not count its attaches. The leases of another attach are
+    /// stale even if their positions and attempts match, as they can in a namespace that was created again or restored.
+    pub epoch: u64,
     /// What to end, and how.
     pub settlements: Vec<Settlement>,
 }

@@ -204,6 +204,7 @@ fn way_of_a_message() -> Vec<Op> {
     let settle = CommitSettle {
         subscription: subscription(),
         token: [9; 16],
+        epoch: 1 << 40,
         settlements: vec![settlement(Verdict::Ack)],
     };
     vec![
@@ -387,30 +388,9 @@ fn parts() -> Vec<Shape> {
 fn settings() -> Vec<Shape> {
     let modes = [ConfigureMode::KeepMessages, ConfigureMode::AllowDeletion, ConfigureMode::DryRun];
     let mut all = Vec::from(modes.map(|mode| Shape::variant("configure_mode", mode)));
-    let config = topic_config();
-    let of_topic = [
-        TopicSetting::RetentionAge(config.retention_age),
-        TopicSetting::RetentionBytes(config.retention_bytes),
-        TopicSetting::Ttl(config.ttl),
-        TopicSetting::AlternateTopic(config.alternate_topic),
-        TopicSetting::Compacted(config.compacted),
-        TopicSetting::MessageIdWindow(config.message_id_window),
-    ];
+    let of_topic = topic_config().into_settings().into_iter();
     all.extend(of_topic.map(|setting| Shape::variant("topic_setting", setting)));
-    let config = subscription_config();
-    let of_subscription = [
-        SubscriptionSetting::LeaseTimeout(config.lease_timeout),
-        SubscriptionSetting::MaxAttempts(config.max_attempts),
-        SubscriptionSetting::Backoff(config.backoff),
-        SubscriptionSetting::DeadLetterTopic(config.dead_letter_topic),
-        SubscriptionSetting::DeadLetterExpired(config.dead_letter_expired),
-        SubscriptionSetting::DeadLetterAge(config.dead_letters.age),
-        SubscriptionSetting::DeadLetterMessagesMax(config.dead_letters.messages_max),
-        SubscriptionSetting::DeadLetterBytesMax(config.dead_letters.bytes_max),
-        SubscriptionSetting::BacklogMessagesMax(config.backlog.messages_max),
-        SubscriptionSetting::BacklogBytesMax(config.backlog.bytes_max),
-        SubscriptionSetting::WhenFull(config.backlog.when_full),
-    ];
+    let of_subscription = subscription_config().into_settings().into_iter();
     all.extend(of_subscription.map(|setting| Shape::variant("subscription_setting", setting)));
     all
 }

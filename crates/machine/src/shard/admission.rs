@@ -4,7 +4,7 @@
 //! settles, as far as that is final; its dead letters take room, as they do when it is done.
 
 use super::backlog::share;
-use super::{Block, Context, Gone, Reached, Routing, Shard};
+use super::{Block, Context, Gone, Reached, Routing, Shard, Subscription};
 use crate::backlog::BacklogLimit;
 use crate::provenance::DeathReason;
 use crate::publishes::PublishView;
@@ -39,6 +39,7 @@ impl Shard {
         }
         let mut coming = coming.clone();
         for (publish, routing) in publishes {
+            self.check_dead_letter_limits(routing)?;
             let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
             self.add_coming(&mut coming, routing, (publish.fragment_bytes, count), None);
         }
@@ -57,6 +58,19 @@ impl Shard {
             }
         }
         Ok(())
+    }
+
+    /// Refuses a publish that reaches a subscription whose dead letters would otherwise grow beyond their limit without bound.
+    fn check_dead_letter_limits(&self, routing: &Routing) -> Result<(), Refusal> {
+        let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
+        let full = routes
+            .filter_map(|(id, _)| self.subscriptions.get(id))
+            .find(|s| s.config.rejects_at_dead_letter_limit() && s.has_all_dead_letters());
+        let Some(Subscription { name, .. }) = full else { return Ok(()) };
+        let text = format!(
+            "nothing was stored, because the dead letters of subscription {name} are at their limit: redrive or discard them, or raise the limit"
+        );
+        Err(Refusal::new(Reason::BacklogFull, text))
     }
 
     /// Foresees what a settlement of held leases takes out of its subscription, and where that goes as dead letters.

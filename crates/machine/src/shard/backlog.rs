@@ -18,7 +18,7 @@ use quorate_types::{SubscriptionId, probe};
 /// How many subscriptions have limits that somebody else must look at.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Limited {
-    /// Publishes are refused for them.
+    /// Publishes can be refused for them.
     pub(crate) rejecting: u32,
     /// They count bytes.
     pub(crate) weighing: u32,
@@ -26,12 +26,14 @@ pub(crate) struct Limited {
 
 impl Limited {
     pub(crate) fn add(&mut self, config: &SubscriptionConfig) {
-        self.rejecting += u32::from(config.backlog.rejects());
+        self.rejecting += u32::from(config.backlog.rejects() || config.rejects_at_dead_letter_limit());
         self.weighing += u32::from(config.backlog.weighs());
     }
 
     pub(crate) fn remove(&mut self, config: &SubscriptionConfig) {
-        self.rejecting = self.rejecting.saturating_sub(u32::from(config.backlog.rejects()));
+        self.rejecting = self
+            .rejecting
+            .saturating_sub(u32::from(config.backlog.rejects() || config.rejects_at_dead_letter_limit()));
         self.weighing = self.weighing.saturating_sub(u32::from(config.backlog.weighs()));
     }
 }
@@ -146,7 +148,7 @@ impl Block {
 }
 
 /// Of a block of so many bytes and messages, the share of the `count` messages behind the first `skipped`.
-pub(super) fn share((bytes, of): (u32, u32), skipped: u64, count: u64) -> u64 {
+pub(crate) fn share((bytes, of): (u32, u32), skipped: u64, count: u64) -> u64 {
     let of = u64::from(of.max(1));
     let upto = |messages: u64| u64::from(bytes) * messages.min(of) / of;
     upto(skipped.saturating_add(count)) - upto(skipped)

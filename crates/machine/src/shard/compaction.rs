@@ -238,6 +238,10 @@ impl Shard {
         let state = self.topics.get(&topic)?;
         let block = state.blocks.get(&first).filter(|block| !state.is_held_back(first, block, now))?;
         let mut needed = self.unsettled_in((topic, first), &unsettled)?;
+        // The size of the copies is not known yet. Requiring room for twice their share avoids most proposals that would fail.
+        self.backlogs_after_copy((topic, first), &unsettled, |(begin, count)| {
+            2 * block.share(begin - first, count)
+        })?;
         needed
             .extend(state.newest.range(first, first + u64::from(block.count)).map(|(offset, _)| (offset, 1)));
         let needed = Some(union(needed)).filter(|needed| !needed.is_empty())?;

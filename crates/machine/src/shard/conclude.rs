@@ -1,6 +1,6 @@
 //! How messages leave a subscription for good: all of them do it here.
 
-use super::{Context, Lease, Ready, Shard};
+use super::{Context, Lease, Ready, Shard, Subscription};
 use crate::ended::{Ended, Outcome};
 use crate::options::Label;
 use quorate_types::{ConsumerId, SubscriptionId, TopicId};
@@ -63,6 +63,54 @@ impl Shard {
         &mut self,
         id: SubscriptionId,
         gone: Gone,
+        outcome: Outcome,
+        blocks_max: u32,
+        ctx: &mut Context<'_>,
+    ) -> (u64, u32) {
+        let is_seeking = |s: &Subscription| {
+            s.purge_leases && !s.doomed && s.keeps_dead_letters() && !s.topics.contains(&gone.topic)
+        };
+        if outcome == Outcome::Purged
+            && self.subscriptions.get(&id).is_some_and(is_seeking)
+            && !self.is_doomed(gone.topic)
+        {
+            return self.purge_unbound(id, gone, blocks_max, ctx);
+        }
+        self.leave_backlog((id, gone), outcome, blocks_max, ctx)
+    }
+
+    /// A seek takes out messages of a topic that is not bound, so it cannot deliver them again. Messages that had returned from a
+    /// dead-letter topic become dead letters of the subscription.
+    fn purge_unbound(
+        &mut self,
+        id: SubscriptionId,
+        gone: Gone,
+        blocks_max: u32,
+        ctx: &mut Context<'_>,
+    ) -> (u64, u32) {
+        let (mut done, mut blocks) = (0, 0);
+        while done < gone.count && blocks < blocks_max {
+            let (Some(subscription), Some(topic)) =
+                (self.subscriptions.get(&id), self.topics.get(&gone.topic))
+            else {
+                break;
+            };
+            let (offset, end) = (gone.offset + done, gone.offset + gone.count);
+            let Some((first, block)) = topic.blocks_of(offset, end).next() else { break };
+            let part = gone.part(done, end.min(first + u64::from(block.count)) - offset);
+            let death = block.origin.as_deref().and_then(|origin| origin.provenance.death());
+            match death.filter(|death| death.subscription == subscription.name).map(|death| death.reason) {
+                Some(reason) => self.keep_dead(id, &part, reason, ctx),
+                None => _ = self.leave_backlog((id, part), Outcome::Purged, u32::MAX, ctx),
+            }
+            (done, blocks) = (done + part.count, blocks + 1);
+        }
+        (done, blocks)
+    }
+
+    fn leave_backlog(
+        &mut self,
+        (id, gone): (SubscriptionId, Gone),
         outcome: Outcome,
         blocks_max: u32,
         ctx: &mut Context<'_>,

@@ -145,7 +145,7 @@ impl Subscription {
     }
 
     /// Whether it has as many dead letters as it may have.
-    fn has_all_dead_letters(&self) -> bool {
+    pub(super) fn has_all_dead_letters(&self) -> bool {
         let limits = &self.config.dead_letters;
         self.ledger.dead >= limits.messages_max || self.dead.bytes() >= limits.bytes_max
     }
@@ -213,31 +213,24 @@ impl Shard {
         full.map(|subscription| &subscription.name).take(max).collect()
     }
 
-    /// Keeps messages as dead letters, as many as the limits allow. Answers how many of the first those are.
+    /// Keeps messages that were taken out of the queue as dead letters, regardless of the limits.
     pub(super) fn keep_dead(
         &mut self,
         id: SubscriptionId,
         gone: &Gone,
         reason: DeathReason,
         ctx: &mut Context<'_>,
-    ) -> u64 {
+    ) {
         let (Some(subscription), Some(topic)) =
-            (self.subscriptions.get_mut(&id), self.topics.get_mut(&gone.topic))
+            (self.subscriptions.get_mut(&id), self.topics.get(&gone.topic))
         else {
-            return 0;
+            return;
         };
-        let weigh = |count| topic.weigh(gone.offset, count, u32::MAX);
-        let count = subscription.room_for_dead_letters((gone.count, weigh(gone.count)), (0, 0));
-        if count == 0 {
-            return 0;
-        }
-        let bytes = weigh(count);
+        let bytes = topic.weigh(gone.offset, gone.count, u32::MAX);
         if subscription.weighs() {
             subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
         }
-        let run = gone.part(0, count).run();
-        subscription.put_dead(DeadRun { run, reason, died: ctx.now, bytes }, ctx);
-        count
+        subscription.put_dead(DeadRun { run: gone.run(), reason, died: ctx.now, bytes }, ctx);
     }
 
     /// Drops what one run has of `count` dead letters from a number on, as many as the entry's budget has blocks for. Answers how

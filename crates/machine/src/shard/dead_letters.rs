@@ -1,7 +1,7 @@
 //! Messages that a subscription gives up: they go to its dead-letter topic, by reference, or stay in it as dead letters.
 
 use super::topic::{Block, Piece};
-use super::{Context, Delayed, Gone, Ready, Routing, Shard, Subscription, Topic};
+use super::{Context, Delayed, Gone, Ready, Routing, Shard, Topic};
 use crate::ended::Outcome;
 use crate::op::PublishRun;
 use crate::options::MessageOptions;
@@ -17,9 +17,7 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
 impl Shard {
     /// Messages that were taken out of the queue at a position leave it.
     ///
-    /// They go to the dead-letter topic if something stores them there, else they stay in the subscription as dead letters. When
-    /// these are at their limit, messages that failed return to the queue; expired ones, and those that give way in a full
-    /// backlog, are dropped.
+    /// They go to the dead-letter topic if something stores them there, else they stay in the subscription as dead letters.
     pub(crate) fn give_up(
         &mut self,
         (id, position): (SubscriptionId, u64),
@@ -58,7 +56,10 @@ impl Shard {
         }
     }
 
-    /// Messages stay in their subscription as dead letters, as far as its limits allow.
+    /// Messages stay in their subscription as dead letters, unless it keeps none.
+    ///
+    /// At the limit, failed messages return to the queue. Expired and overflowing messages cannot return, so they exceed the limit;
+    /// the subscription refuses publishes then.
     pub(super) fn bury(
         &mut self,
         (id, position): (SubscriptionId, u64),
@@ -66,19 +67,26 @@ impl Shard {
         reason: DeathReason,
         ctx: &mut Context<'_>,
     ) {
-        let kept = self.keep_dead(id, gone, reason, ctx);
-        if kept == gone.count {
-            return;
+        let Some(subscription) = self.subscriptions.get(&id) else { return };
+        if !subscription.keeps_dead_letters() {
+            let outcome =
+                if reason == DeathReason::Expired { Outcome::Expired } else { Outcome::Dropped { reason } };
+            return self.conclude(id, *gone, outcome, ctx);
         }
-        let rest = gone.part(kept, gone.count - kept);
-        let keeps = self.subscriptions.get(&id).is_some_and(Subscription::keeps_dead_letters);
-        match reason {
-            DeathReason::Rejected | DeathReason::MaxAttempts if keeps => {
-                probe::sometimes("no room for a dead letter");
-                self.retry_later((id, position + kept), &rest, ctx);
+        let kept = match reason {
+            DeathReason::Expired | DeathReason::BacklogFull => gone.count,
+            DeathReason::Rejected | DeathReason::MaxAttempts => {
+                let topic = self.topics.get(&gone.topic);
+                let bytes = topic.map_or(0, |topic| topic.weigh(gone.offset, gone.count, u32::MAX));
+                subscription.room_for_dead_letters((gone.count, bytes), (0, 0))
             }
-            DeathReason::Expired => self.conclude(id, rest, Outcome::Expired, ctx),
-            _ => self.conclude(id, rest, Outcome::Dropped { reason }, ctx),
+        };
+        if kept > 0 {
+            self.keep_dead(id, &gone.part(0, kept), reason, ctx);
+        }
+        if kept < gone.count {
+            probe::sometimes("no room for a dead letter");
+            self.retry_later((id, position + kept), &gone.part(kept, gone.count - kept), ctx);
         }
     }
 

@@ -44,7 +44,7 @@ mod turns;
 mod view;
 
 pub(crate) use admission::Coming;
-pub(crate) use backlog::Limited;
+pub(crate) use backlog::{Limited, share};
 pub(crate) use catch_up::CatchUp;
 pub use catch_up::Scan;
 pub use check::Violation;

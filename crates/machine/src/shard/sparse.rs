@@ -5,7 +5,7 @@
 //! check that those runs still add up to the block's count.
 
 use super::subscription::Run;
-use super::{LooseBlock, Shard, Stretch, Subscription};
+use super::{Block, LooseBlock, Shard, Stretch, Subscription};
 use crate::op::{RunPlace, RunRef};
 use quorate_types::{Millis, SubscriptionId, TopicId};
 use std::collections::BTreeMap;
@@ -149,23 +149,49 @@ impl Subscription {
 
 impl Shard {
     /// The messages of a block in each of these runs. `None` unless the runs contain all of its unsettled messages.
-    ///
-    /// Also `None` if a message counts against a backlog limit in bytes. A message weighs its share of its block, so its copy would
-    /// have another weight and could push other messages out of the queue.
-    pub(crate) fn unsettled_in(&self, (topic, first): BlockId, runs: &[RunRef]) -> Option<Vec<Stretch>> {
-        let block = self.topics.get(&topic)?.blocks.get(&first)?;
-        let overlap = |named: &RunRef| {
-            let subscription = self.subscriptions.get(&named.subscription)?;
-            let (place, run) = subscription.runs_from(named.place).next()?;
-            let is_weighed = subscription.weighs() && matches!(place, RunPlace::Queued(_));
-            let (begin, end) =
-                (run.offset.max(first), (run.offset + run.count).min(first + u64::from(block.count)));
-            (place == named.place && run.topic == topic && begin < end && !is_weighed)
-                .then(|| (begin, end - begin))
-        };
-        let unsettled: Vec<Stretch> = runs.iter().filter_map(overlap).collect();
+    pub(crate) fn unsettled_in(&self, id: BlockId, runs: &[RunRef]) -> Option<Vec<Stretch>> {
+        let block = self.topics.get(&id.0)?.blocks.get(&id.1)?;
+        let unsettled: Vec<Stretch> = runs.iter().filter_map(|run| self.overlap(id, block, run)).collect();
         let are_distinct = runs.is_sorted_by(|a, b| a < b);
         (are_distinct && unsettled.iter().map(|(_, count)| count).sum::<u64>() == block.live)
             .then_some(unsettled)
+    }
+
+    /// The backlog bytes that subscriptions with a limit in bytes will have when a block is replaced by copies. `weigh_copy` returns
+    /// the bytes of the copies of some messages.
+    ///
+    /// A message weighs its share of its block, so its copy has another weight. `None` if that would take a subscription beyond its
+    /// limit, where it would drop messages.
+    pub(crate) fn backlogs_after_copy(
+        &self,
+        id: BlockId,
+        runs: &[RunRef],
+        weigh_copy: impl Fn(Stretch) -> u64,
+    ) -> Option<BTreeMap<SubscriptionId, u64>> {
+        let block = self.topics.get(&id.0)?.blocks.get(&id.1)?;
+        let mut backlogs = BTreeMap::new();
+        for run in runs.iter().filter(|run| matches!(run.place, RunPlace::Queued(_))) {
+            let subscription = self.subscriptions.get(&run.subscription).filter(|s| s.weighs());
+            let Some((subscription, (begin, count))) = subscription.zip(self.overlap(id, block, run)) else {
+                continue;
+            };
+            let bytes = backlogs.entry(subscription.id).or_insert(subscription.backlog_bytes);
+            *bytes = bytes
+                .saturating_sub(block.share(begin - id.1, count))
+                .saturating_add(weigh_copy((begin, count)));
+        }
+        let fits = |(id, bytes): (&SubscriptionId, &u64)| {
+            let allowed = |s: &Subscription| s.config.backlog.bytes_max.max(Some(s.backlog_bytes));
+            Some(*bytes) <= self.subscriptions.get(id).and_then(allowed)
+        };
+        backlogs.iter().all(fits).then_some(backlogs)
+    }
+
+    /// The messages of a block that lie in a run. `None` if the run no longer exists or lies outside the block.
+    fn overlap(&self, (topic, first): BlockId, block: &Block, named: &RunRef) -> Option<Stretch> {
+        let (place, run) = self.subscriptions.get(&named.subscription)?.runs_from(named.place).next()?;
+        let (begin, end) =
+            (run.offset.max(first), (run.offset + run.count).min(first + u64::from(block.count)));
+        (place == named.place && run.topic == topic && begin < end).then(|| (begin, end - begin))
     }
 }

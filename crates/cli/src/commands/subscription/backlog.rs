@@ -11,7 +11,7 @@ pub(super) enum WhenFull {
     RejectPublish,
     /// The oldest messages are dropped.
     DropOldest,
-    /// The oldest messages go to the dead-letter topic.
+    /// The oldest messages become dead letters.
     DeadLetterOldest,
 }
 

@@ -12,7 +12,7 @@ use quorate_machine::{
     Answer, Backoff, BlockSlice, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity,
     Effect, Envelope, GatheredBlock, KeptRun, LeaseRun, LooseBlock, Match, MessageOptions, NodeRecord, Op,
     Origin, Publish, PublishRun, Publishes, Reply, Scan, ScatteredBlocks, SparseSearch, Start,
-    SubscriptionConfig, SubscriptionSetting, TopicConfig, TopicSetting,
+    SubscriptionConfig, TopicConfig,
 };
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
@@ -79,38 +79,9 @@ pub fn create_topic(name: &str, config: TopicConfig) -> Op {
     Op::CreateTopic { topic: topic(name), config }
 }
 
-/// All settings that can be changed.
-pub fn topic_settings(config: TopicConfig) -> Vec<TopicSetting> {
-    vec![
-        TopicSetting::RetentionAge(config.retention_age),
-        TopicSetting::RetentionBytes(config.retention_bytes),
-        TopicSetting::Ttl(config.ttl),
-        TopicSetting::AlternateTopic(config.alternate_topic),
-        TopicSetting::Compacted(config.compacted),
-        TopicSetting::MessageIdWindow(config.message_id_window),
-    ]
-}
-
-/// All settings that can be changed.
-pub fn subscription_settings(config: SubscriptionConfig) -> Vec<SubscriptionSetting> {
-    vec![
-        SubscriptionSetting::LeaseTimeout(config.lease_timeout),
-        SubscriptionSetting::MaxAttempts(config.max_attempts),
-        SubscriptionSetting::Backoff(config.backoff),
-        SubscriptionSetting::DeadLetterTopic(config.dead_letter_topic),
-        SubscriptionSetting::DeadLetterExpired(config.dead_letter_expired),
-        SubscriptionSetting::DeadLetterAge(config.dead_letters.age),
-        SubscriptionSetting::DeadLetterMessagesMax(config.dead_letters.messages_max),
-        SubscriptionSetting::DeadLetterBytesMax(config.dead_letters.bytes_max),
-        SubscriptionSetting::BacklogMessagesMax(config.backlog.messages_max),
-        SubscriptionSetting::BacklogBytesMax(config.backlog.bytes_max),
-        SubscriptionSetting::WhenFull(config.backlog.when_full),
-    ]
-}
-
 /// Replaces all settings, even if that deletes messages.
 pub fn configure_topic(topic: TopicName, config: TopicConfig) -> Op {
-    Op::ConfigureTopic { topic, settings: topic_settings(config), mode: ConfigureMode::AllowDeletion }
+    Op::ConfigureTopic { topic, settings: config.into_settings(), mode: ConfigureMode::AllowDeletion }
 }
 
 /// The default settings, except that a failed message is ready again at once.

@@ -6,7 +6,7 @@ use crate::model::pair::{SUBSCRIPTIONS, TOPICS};
 use crate::model::queue::{Message, Place, Queue};
 use crate::model::returns::longest_backoff;
 use crate::model::shard::{Model, known};
-use quorate_machine::{Answer, DeadLetterRange, DeathReason, SubscriptionKind};
+use quorate_machine::{Answer, DeadLetterRange, DeathReason, PublishView, SubscriptionKind, WhenFull};
 use quorate_types::Reason;
 use std::collections::BTreeSet;
 
@@ -56,13 +56,12 @@ impl Model {
     /// A message stays in its subscription as a dead letter, if there is room.
     pub(crate) fn bury(&mut self, queue: &'static str, position: usize, attempts: u32, reason: DeathReason) {
         let state = self.queues.get_mut(queue).unwrap();
-        if state.has_room_for_dead_letter() {
-            let number = state.next_dead_letter;
-            state.next_dead_letter += 1;
-            return self.put(queue, position, Place::Dead { number, attempts, reason, died: self.now });
-        }
         let failed = matches!(reason, DeathReason::Rejected | DeathReason::MaxAttempts);
-        if failed && state.config.dead_letters.messages_max > 0 {
+        let keeps = state.config.dead_letters.messages_max > 0;
+        if state.has_room_for_dead_letter() || (keeps && !failed) {
+            return self.keep_dead(queue, position, attempts, reason);
+        }
+        if keeps {
             let keyed = state.config.kind == SubscriptionKind::KeyShared;
             let due = self.now + longest_backoff(&state.config).max(RETRY_DELAY_MIN_MS);
             if keyed && state.messages[position].options.key.is_some() {
@@ -72,6 +71,37 @@ impl Model {
         }
         let place = if reason == DeathReason::Expired { Place::Expired } else { Place::Dropped };
         self.put(queue, position, place);
+    }
+
+    pub(crate) fn keep_dead(
+        &mut self,
+        queue: &'static str,
+        position: usize,
+        attempts: u32,
+        reason: DeathReason,
+    ) {
+        let state = self.queues.get_mut(queue).unwrap();
+        let number = state.next_dead_letter;
+        state.next_dead_letter += 1;
+        self.put(queue, position, Place::Dead { number, attempts, reason, died: self.now });
+    }
+
+    /// Refuses a publish for a queue that dead-letters expired or overflowing messages and has no room for them.
+    pub(crate) fn check_dead_letter_limits(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
+        let refuses = |queue: &&Queue| {
+            let config = &queue.config;
+            (config.dead_letter_expired || config.backlog.when_full == WhenFull::DeadLetterOldest)
+                && config.dead_letters.messages_max > 0
+                && !queue.has_room_for_dead_letter()
+        };
+        for run in publish.runs {
+            for topic in self.reached(known(&TOPICS, publish.topic), run.subject) {
+                if self.queues.values().filter(refuses).any(|queue| queue.selects(topic, run.subject)) {
+                    return Err(Reason::BacklogFull);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Dead letters whose time is over.

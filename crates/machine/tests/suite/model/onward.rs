@@ -1,7 +1,6 @@
 //! The model's part of what topics pass on: message by message, each to a set of topics.
 
 use crate::model::pair::{FILTERS, TOPICS};
-use crate::model::queue::Queue;
 use crate::model::returns::Letter;
 use crate::model::shard::{Model, known};
 use quorate_machine::{Answer, Appended, Discarded, MessageOptions, PublishView, RunView, TopicConfig};
@@ -128,11 +127,9 @@ impl Model {
 
     /// Whether a topic keeps a message that is stored in it now.
     fn keeps(&self, topic: &str, message: &Stored) -> bool {
-        let has_a_use =
-            |queue: &Queue| queue.cursors.contains_key(topic) || queue.wants(topic, u64::MAX, message);
         self.retained.contains(topic)
             || (self.compacted.contains(topic) && message.options.key.is_some())
-            || self.queues.values().any(has_a_use)
+            || self.is_wanted(topic, &message.subject)
     }
 
     pub(crate) fn check_routable(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
@@ -154,6 +151,9 @@ impl Model {
             return Ok(first);
         }
         self.check_routable(publish)?;
+        if !self.committing {
+            self.check_dead_letter_limits(publish)?;
+        }
         self.check_backlogs(publish)?;
         let first = stored.len() as u64;
         let each = publish.runs.flat_map(|run| (0..run.count).map(move |_| run));

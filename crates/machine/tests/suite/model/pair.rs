@@ -294,6 +294,7 @@ impl Pair {
         Some(CommitSettle {
             subscription: sub(holder.queue),
             token: holder.identity.map_or([9; ConsumerIdentity::TOKEN_BYTES], |identity| identity.token),
+            epoch: holder.identity.map_or(0, |identity| identity.epoch),
             settlements: vec![settlement],
         })
     }

@@ -1,7 +1,7 @@
 //! The model's part of moving a subscription, and of remembering where it was.
 
 use crate::model::pair::{MARKS, SUBSCRIPTIONS};
-use crate::model::queue::Place;
+use crate::model::queue::{Message, Place};
 use crate::model::shard::{Model, known};
 use quorate_machine::{Answer, SeekTo, Start};
 use quorate_types::{Reason, TopicId};
@@ -54,8 +54,8 @@ impl Model {
                 _ => {}
             }
         }
+        let mut messages = self.keep_returned(name, &topics);
         let queue = self.queue(name)?;
-        let mut messages = 0;
         for message in queue.messages.iter_mut().filter(|m| m.place.is_unsettled()) {
             message.place = Place::Purged;
             messages += 1;
@@ -68,6 +68,29 @@ impl Model {
             self.catch_up(name, topic);
         }
         Ok(Answer::Purged { messages })
+    }
+
+    /// Messages that returned from a dead-letter topic become dead letters: first the ready ones, then the delayed, then the leased.
+    fn keep_returned(&mut self, name: &'static str, bound: &[(TopicId, &'static str)]) -> u64 {
+        let queue = &self.queues[name];
+        let returned = |(position, message): (usize, &Message)| {
+            let (by, reason, ..) = *self.letters.get(&(message.topic, message.offset))?.deaths.first()?;
+            let (turn, attempts) = match message.place {
+                Place::Ready { attempts } => (0, attempts),
+                Place::Delayed { attempts, .. } => (1, attempts),
+                Place::Leased { attempt, .. } => (2, attempt),
+                _ => return None,
+            };
+            let is_unbound = bound.iter().all(|(topic, _)| *topic != message.topic);
+            let is_kept = by == name && is_unbound && queue.config.dead_letters.messages_max > 0;
+            is_kept.then_some((turn, position, attempts, reason))
+        };
+        let mut returned: Vec<_> = queue.messages.iter().enumerate().filter_map(returned).collect();
+        returned.sort_by_key(|(turn, ..)| *turn);
+        for (_, position, attempts, reason) in &returned {
+            self.keep_dead(name, *position, *attempts, *reason);
+        }
+        returned.len() as u64
     }
 
     pub(crate) fn mark(&mut self, name: &str, mark: &str) -> Result<Answer, Reason> {

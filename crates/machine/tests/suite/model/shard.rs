@@ -346,7 +346,7 @@ impl Model {
             }
         }
         self.check_key_order(&parts)?;
-        let mut ids = BTreeSet::new();
+        let (mut ids, mut new) = (BTreeSet::new(), Vec::new());
         for publish in commit.publishes.iter() {
             self.check_options(&publish)?;
             self.topics.get(publish.topic).ok_or(Reason::TopicNotFound)?;
@@ -366,7 +366,9 @@ impl Model {
                     return Err(Reason::Unroutable);
                 }
             }
+            new.extend((!known).then_some(publish));
         }
+        new.iter().try_for_each(|publish| self.check_dead_letter_limits(publish))?;
         // What is settled makes room first. If that is not enough nothing is done at all.
         let before = self.clone();
         self.committing = true;

@@ -64,6 +64,7 @@ pub(crate) fn wild() -> impl Strategy<Value = Batch> {
                 let settle = |(who, settlements)| CommitSettle {
                     subscription: sub("s0"),
                     token: [who; ConsumerIdentity::TOKEN_BYTES],
+                    epoch: 0,
                     settlements,
                 };
                 let settles = settles.into_iter().map(settle).collect();

@@ -346,7 +346,7 @@ impl World {
                 Op::CreateSubscription { subscription: s(pick), config, create_topic }
             }
             Act::ConfigureSubscription(pick, kind, mask) => {
-                let all = (0..).zip(common::subscription_settings(settings(3_000, *kind)));
+                let all = (0..).zip(settings(3_000, *kind).into_settings());
                 let settings =
                     all.filter(|(bit, _)| mask >> bit & 1 == 1).map(|(_, setting)| setting).collect();
                 Op::ConfigureSubscription {
@@ -405,7 +405,7 @@ impl World {
         let settlements = vec![Settlement { first, last, attempt: lease.attempt, verdict: *verdict }];
         let owner = *self.owners().get(&consumer)?;
         let name = self.driver.state().subscriptions().into_iter().find(|s| s.id == owner)?.name.clone();
-        Some(CommitSettle { subscription: name, token, settlements })
+        Some(CommitSettle { subscription: name, token, epoch: 0, settlements })
     }
 
     fn consumer_step(&mut self, act: &Act) -> Option<Step> {

@@ -142,7 +142,7 @@ fn of_group(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
     if !group.dead_letters_full.is_empty() {
         let subscriptions = group.dead_letters_full.join(", ");
         let text = format!(
-            "{name}: dead letters are at their limit in {subscriptions}; messages that fail there return to the queue and are delivered again"
+            "{name}: dead letters are at their limit in {subscriptions}; messages that fail there return to the queue and are delivered again, and subscriptions that dead-letter expired or overflowing messages refuse publishes"
         );
         let advice = "repair the consumers, then `quorate redrive SUBSCRIPTION`, or delete them with `quorate discard SUBSCRIPTION`";
         found.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));

@@ -22,7 +22,7 @@
 //! | `attach N S CREDIT [priority=N] [who=IDENTITY] [epoch=N]`, `credit N C`, `detach N WRITTEN` | consumer N of the session |
 //! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `release …`, `nack-after MS N …` | settles |
 //! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | one settle with several verdicts |
-//! | `commit PART / PART…` | a part is `ack S IDENTITY FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T SUBJECT[*COUNT]… [auto]` |
+//! | `commit PART / PART…` | a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T SUBJECT[*COUNT]… [auto]` |
 //! | `commit-stored PART / PART…` | a commit that must store each of its messages |
 //! | `form NODE…`, `register NODE INCARNATION`, `create-namespace NAME SHARDS`, `delete-namespace NAME ID REVISION` | group 0 |
 //! | `keep-namespace NAME ID` | group 0, when a shard refused to be closed |
@@ -196,11 +196,15 @@ fn operation(line: &str, session: SessionId) -> (Op, Bytes) {
         let (mut settles, mut publishes) = (Vec::new(), Vec::new());
         for part in args.split(|word| *word == "/").filter(|part| !part.is_empty()) {
             match part {
-                [name @ ("ack" | "nack" | "reject"), s, who, ranges @ ..] => settles.push(CommitSettle {
-                    subscription: sub(s),
-                    token: common::identity(u8::try_from(number(who)).unwrap(), 0).unwrap().token,
-                    settlements: settlements(named_verdict(name), ranges),
-                }),
+                [name @ ("ack" | "nack" | "reject"), s, who, ranges @ ..] => {
+                    let (who, epoch) = who.split_once(':').unwrap_or((who, "0"));
+                    settles.push(CommitSettle {
+                        subscription: sub(s),
+                        token: common::identity(u8::try_from(number(who)).unwrap(), 0).unwrap().token,
+                        epoch: number(epoch),
+                        settlements: settlements(named_verdict(name), ranges),
+                    });
+                }
                 part => publishes.push(publish(part)),
             }
         }
@@ -283,11 +287,11 @@ fn metadata(name: &str, args: &[&str]) -> Option<Op> {
         }
         ("configure-topic", [t, options @ ..]) => common::configure_topic(topic(t), retention(options)),
         ("change-topic", [t, options @ ..]) => {
-            let settings = named(options, |options| common::topic_settings(retention(options)));
+            let settings = named(options, |options| retention(options).into_settings());
             Op::ConfigureTopic { topic: topic(t), settings, mode: mode(options) }
         }
         ("change-subscription", [s, options @ ..]) => {
-            let settings = named(options, |options| common::subscription_settings(subscription(options)));
+            let settings = named(options, |options| subscription(options).into_settings());
             Op::ConfigureSubscription { subscription: sub(s), settings, mode: mode(options) }
         }
         ("delete-topic", [t]) => Op::DeleteTopic { topic: topic(t) },

@@ -34,6 +34,7 @@ fn settle(settle: &v1::CommitSettle) -> Result<CommitSettle, Refusal> {
     Ok(CommitSettle {
         subscription: wire::subscription(&settle.subscription)?,
         token: consumer::token(&settle.identity)?,
+        epoch: settle.epoch,
         settlements: consumer::settlements(&settle.settlements)?,
     })
 }
@@ -57,6 +58,7 @@ mod tests {
         v1::CommitSettle {
             subscription: subscription.into(),
             identity: vec![7; identity].into(),
+            epoch: 0,
             settlements: positions.iter().map(settlement).collect(),
         }
     }
