@@ -26,6 +26,8 @@ async fn what_commands_say_of_messages_is_what_becomes_of_them() -> Result<()> {
     publish_says_that_a_message_was_discarded(&cluster).await?;
     rejected_message_stays_until_it_is_redriven(&cluster).await?;
     move_acknowledges_only_what_was_stored(&cluster).await?;
+    move_continues_after_more_refusals_than_its_credit(&cluster).await?;
+    dead_letter_numbers_require_a_shard(&cluster).await?;
     configure_keeps_other_settings_and_asks_before_it_deletes(&cluster).await?;
     subscription_is_configured_while_a_consumer_is_attached(&cluster).await?;
     restarted_worker_uses_up_no_attempts_of_prefetched_messages(&cluster).await?;
@@ -164,6 +166,44 @@ async fn move_acknowledges_only_what_was_stored(cluster: &Cluster) -> Result<()>
     let (_, taken) = quorate(cluster, &["consume", "shipping", "--count", "1"]).await?;
     let shown = [&taken[0]["payload"], &taken[0]["topic"], &taken[0]["headers"]];
     assert_eq!(shown, [&Value::from("a book"), &Value::from("books"), &Value::Null]);
+    Ok(())
+}
+
+async fn move_continues_after_more_refusals_than_its_credit(cluster: &Cluster) -> Result<()> {
+    let client = cluster.client(0)?;
+    for (name, filter) in [("mixed", "#"), ("sorted", "wanted")] {
+        client.create_topic(name, Default::default()).await?;
+        client.create_subscription(name, Default::default(), &[(name, filter)]).await?;
+    }
+    let publisher = client.publisher(PublisherOptions::default());
+    for subject in ["other", "other", "other", "wanted"] {
+        publisher.publish("mixed", Message::new("x").subject(subject)).await?;
+    }
+    let (code, said) =
+        quorate(cluster, &["move", "mixed", "sorted", "--credit", "2", "--count", "1"]).await?;
+    assert_eq!((code, &said[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
+    assert_eq!((cluster.ledger("mixed").await?.ready, cluster.ledger("sorted").await?.ready), (3, 1));
+    Ok(())
+}
+
+/// Each shard has a dead letter with the number 0.
+async fn dead_letter_numbers_require_a_shard(cluster: &Cluster) -> Result<()> {
+    let sharded =
+        async |arguments: &[&str]| quorate(cluster, &[arguments, &["--namespace", "two"]].concat()).await;
+    succeed(cluster, &["namespace", "create", "two", "--shards", "2"]).await?;
+    sharded(&["topic", "create", "clicks", "--spread"]).await?;
+    sharded(&["subscription", "create", "clicks", "clicks"]).await?;
+    for shard in ["0", "1"] {
+        assert_eq!(sharded(&["publish", "clicks", "x", "--shard", shard]).await?.0, Some(0));
+        sharded(&["consume", "clicks", "--count", "1", "--reject", "--shard", shard]).await?;
+    }
+    for command in ["discard", "redrive"] {
+        assert_eq!(sharded(&[command, "clicks", "--number", "0"]).await?.0, Some(2), "{command}");
+    }
+    let (_, said) = sharded(&["discard", "clicks", "--number", "0", "--shard", "1"]).await?;
+    assert_eq!(said[0]["discarded"], 1);
+    let (_, left) = sharded(&["discard", "clicks", "--dry-run"]).await?;
+    assert_eq!((left.len(), &left[0]["shard"]), (1, &Value::from(0)));
     Ok(())
 }
 

@@ -53,8 +53,8 @@ pub(crate) struct DiscardArgs {
 struct Letters {
     /// The subscription.
     subscription: String,
-    /// Only dead letters with this number, as 17 or 20-29; may be given more than once. Numbers are counted on each shard. With
-    /// --to-origin: positions.
+    /// Only dead letters with this number, as 17 or 20-29; may be given more than once. Requires --shard if the namespace
+    /// has several shards. With --to-origin: positions.
     #[arg(long, value_name = "N", value_parser = numbers)]
     number: Vec<(u64, u64)>,
     /// Only those that died for this reason: rejected, max_attempts, expired or backlog_full.
@@ -243,7 +243,14 @@ async fn act(letters: &Letters, action: Action, output: Output) -> Result<Option
         return action.run(&client, &letters.subscription, &[]).await.map(Some);
     }
     let (mut done, mut left) = (Redriven::default(), letters.limit.unwrap_or(u64::MAX));
-    for (shard, client) in each_shard(&client).await? {
+    let shards = each_shard(&client).await?;
+    if !letters.number.is_empty() && shards.len() > 1 {
+        return Err(Failure::Usage(format!(
+            "--number is ambiguous, because each of the {} shards of the namespace counts its own numbers: add --shard N",
+            shards.len()
+        )));
+    }
+    for (shard, client) in shards {
         let selected = letters.select(action, (shard, &client), left, output).await?;
         left -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
         for part in selected.chunks(RANGES_MAX).filter(|_| !letters.dry_run) {

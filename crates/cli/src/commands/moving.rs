@@ -12,7 +12,9 @@ use quorate_client::{
     Commit, Consumer, ConsumerOptions, Delivery, Message, PublishError, Publisher, PublisherOptions, Reason,
     Refusal,
 };
+use quorate_types::Limits;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -23,7 +25,8 @@ const EXAMPLES: &str = "\
 Each message is published to the topic and acked in one step, so it is moved exactly once, even if this command or a node
 dies. A message that the topic would not store stays in the subscription: no binding selects it there and the topic retains
 nothing, or the topic knows its message id. The message keeps its subject, key, headers, id and payload. The command runs
-until Ctrl-C, or until --count or --idle ends it; several can share the work.
+until Ctrl-C, until --count or --idle ends it, or until 10,000 messages of one shard were refused. Several commands can share
+the work.
 
 To deliver messages again that failed, use `quorate redrive`: it returns them only to the subscription that gave them up.
 
@@ -52,8 +55,8 @@ pub(crate) struct MoveArgs {
 }
 
 impl MoveArgs {
-    /// How many messages the command holds at a time at most.
-    fn held_max(&self) -> u32 {
+    /// How many messages the command works on at a time at most.
+    fn in_flight_max(&self) -> u32 {
         let wanted = self.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
         self.credit.min(wanted)
     }
@@ -70,18 +73,34 @@ struct Moved {
     unknown: u64,
     /// Refused, and still in the subscription.
     refused: u64,
-    /// Deliveries of the refused messages. They are held until the end, so that they are not delivered again and again.
+    /// Deliveries of the refused messages by shard and position. They are held until the end, so that they are not delivered again.
     #[serde(skip)]
-    held: Vec<Delivery>,
+    held: BTreeMap<u32, BTreeMap<u64, Delivery>>,
     /// Why the last one was refused.
     #[serde(skip)]
     refusal: Option<Refusal>,
 }
 
+impl Moved {
+    /// Holds a refused message. It may be held already, because a lost connection delivers all held messages again.
+    fn hold(&mut self, mut delivery: Delivery, refusal: Refusal) {
+        let held = self.held.entry(delivery.shard()).or_default();
+        // The payload is not needed to release the message.
+        delivery.message = Message::new(Bytes::new());
+        self.refused += u64::from(held.insert(delivery.position, delivery).is_none());
+        self.refusal = Some(refusal);
+    }
+
+    /// The number of refused messages that are held on a shard.
+    fn held_on(&self, shard: u32) -> u32 {
+        self.held.get(&shard).map_or(0, |held| u32::try_from(held.len()).unwrap_or(u32::MAX))
+    }
+}
+
 pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     let mut signals = Signals::catch()?;
     let client = connect(&args.client).await?;
-    let options = ConsumerOptions { credit: args.held_max(), ..ConsumerOptions::default() };
+    let options = ConsumerOptions { credit: args.in_flight_max(), ..ConsumerOptions::default() };
     let mut consumer = client.consume(&args.subscription, options).await?;
     let publisher = client.publisher(PublisherOptions::default());
     let mut moved = Moved::default();
@@ -94,7 +113,7 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     // Messages in flight are committed; the rest return to the queue.
     publisher.flush().await;
     // The target refused these messages. That is no failed attempt to process them.
-    moved.held.iter().for_each(|delivery| drop(delivery.release()));
+    moved.held.values().flat_map(BTreeMap::values).for_each(|delivery| drop(delivery.release()));
     consumer.close().await;
     ended?;
     let Moved { moved: count, stale, unknown, refused, refusal, .. } = &moved;
@@ -105,8 +124,13 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
         &moved,
     )?;
     let Some(refusal) = refusal else { return Ok(()) };
+    let held_max = Limits::default().credit_max;
+    let stopped_early = match moved.held.keys().any(|shard| moved.held_on(*shard) >= held_max) {
+        true => format!(", and the command stopped because it can skip at most {held_max} per shard"),
+        false => String::new(),
+    };
     let text = format!(
-        "{refused} messages stay in subscription {}; the last one because: {}",
+        "{refused} messages stay in subscription {}{stopped_early}; the last one because: {}",
         args.subscription, refusal.message
     );
     Err(Failure::Refused(Refusal::new(refusal.reason, text)))
@@ -121,15 +145,23 @@ async fn take(
     let mut committing = FuturesUnordered::new();
     let mut taken = 0;
     let mut idle_since = Instant::now();
-    // What was refused uses up credit. With all of it used up, nothing more would be delivered.
-    while args.count.is_none_or(|count| moved.moved < count) && moved.refused < u64::from(args.held_max()) {
+    let credits: BTreeMap<u32, u32> =
+        consumer.attachments().map(|a| a.borrow().clone()).map(|a| (a.shard, a.credit)).collect();
+    while args.count.is_none_or(|count| moved.moved < count) {
         let may_take = args.count.is_none_or(|count| taken < count);
         tokio::select! {
             biased;
             Some((delivery, outcome)) = committing.next(), if !committing.is_empty() => {
                 idle_since = Instant::now();
+                let shard = delivery.shard();
                 if !note(delivery, outcome, moved)? {
                     taken -= 1;
+                    // Each held message uses up credit, so the credit grows with them as far as it can.
+                    let held = moved.held_on(shard);
+                    if held >= Limits::default().credit_max {
+                        return Ok(());
+                    }
+                    consumer.set_credit(shard, credits.get(&shard).map_or(1, |credit| credit + held));
                 }
             }
             next = consumer.next(), if may_take => {
@@ -181,9 +213,7 @@ fn note<T>(delivery: Delivery, outcome: Result<T, PublishError>, moved: &mut Mov
         }
         Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => moved.stale += 1,
         Err(PublishError::Refused(refusal)) if is_about_the_message(refusal.reason) => {
-            moved.refused += 1;
-            moved.held.push(delivery);
-            moved.refusal = Some(refusal);
+            moved.hold(delivery, refusal)
         }
         Err(error @ (PublishError::Refused(_) | PublishError::Closed)) => return Err(error.into()),
         Err(
