@@ -132,7 +132,8 @@ fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
 fn end_all_leases(consumer: ConsumerId, verdict: Verdict) -> [Op; 2] {
     let settlements = vec![Settlement { first: 0, last: 99, attempt: 1, verdict }];
     let token = common::identity(1, 1).unwrap().token;
-    let settle = CommitSettle { subscription: common::sub("s"), token, settlements: settlements.clone() };
+    let settle =
+        CommitSettle { subscription: common::sub("s"), token, epoch: 0, settlements: settlements.clone() };
     [Op::Settle { consumer, settlements }, common::commit(vec![settle], std::iter::empty()).0]
 }
 
