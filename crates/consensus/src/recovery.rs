@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 pub struct GroupRecovery {
     /// Index of the last entry that is kept, committed or not. All kept entries become committed.
     pub last_index: u64,
-    /// Number of kept entries whose messages have lost their content.
-    pub damaged_entries: u64,
+    /// Indexes of the kept entries whose messages have lost their content. The state may not need all of them.
+    pub lost_blocks: BTreeSet<u64>,
     /// Number of entries after the kept ones.
     pub cut_entries: u64,
     storage: Storage,
@@ -44,8 +44,11 @@ impl GroupRecovery {
         let group = storage.group(id);
         let Some(last) = group.last() else { return Ok(None) };
         group.verify_after(None).await?;
-        let (mut last_index, mut damaged_entries, mut replacements) = (last.index, 0, Vec::new());
-        for damaged in storage.damaged().into_iter().filter(|damaged| damaged.group == id) {
+        let mut last_index = end_of_one_history(&group, last.index).await?;
+        let (mut lost_blocks, mut replacements) = (BTreeSet::new(), Vec::new());
+        let mut damaged_entries = storage.damaged();
+        damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= last_index);
+        for damaged in damaged_entries {
             if let Some(bytes) = storage.corrected(&damaged).await? {
                 replacements.push((damaged, bytes));
                 continue;
@@ -61,11 +64,11 @@ impl GroupRecovery {
                 last_index = before;
                 break;
             };
-            damaged_entries += 1;
+            lost_blocks.insert(damaged.id.index);
             replacements.push((damaged, bytes));
         }
         let (storage, cut_entries) = (storage.clone(), cut_entries + last.index - last_index);
-        Ok(Some(Self { last_index, damaged_entries, cut_entries, storage, group, replacements }))
+        Ok(Some(Self { last_index, lost_blocks, cut_entries, storage, group, replacements }))
     }
 
     /// The state of the group after its last kept entry.
@@ -113,6 +116,18 @@ impl GroupRecovery {
     }
 }
 
+/// The last index up to which the log is one leader's history. Each term begins with an entry of Raft itself. If a term begins with
+/// operations, its first entries are lost, and the salvage has found entries in their place that were cut off.
+async fn end_of_one_history(group: &GroupStorage, last_index: u64) -> Result<u64, StorageError> {
+    for end_of_term in group.last_of_terms(group.first(), last_index) {
+        let next = group.readable_entry(end_of_term.index + 1).await?;
+        if next.is_some_and(|record| codec::batch_of(record.bytes).is_some()) {
+            return Ok(end_of_term.index);
+        }
+    }
+    Ok(last_index)
+}
+
 /// Makes `me` the only voter of a group on the disk of this stopped node. Durable on return, and may be repeated.
 ///
 /// The change is an entry after the last one, in a term that no former voter has seen. When the node starts, it elects itself and
@@ -135,5 +150,29 @@ async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageE
     match durable.await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => group.sync().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_storage::{SimDisk, SimStore, StorageOptions};
+    use quorate_types::Millis;
+
+    #[tokio::test]
+    async fn log_ends_before_a_term_whose_first_entry_is_missing() {
+        let (disk, store) = (SimDisk::new(1).mount(), SimStore::new(1).mount());
+        let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
+        let (blank, batch) =
+            (codec::encode_payload(&Payload::Blank).0, entry::encode_parts(Millis::new(1), &[], &[]));
+        let log = [(1, &blank), (1, &batch), (2, &blank), (2, &batch), (3, &batch), (3, &batch)];
+        let record = |(index, (term, bytes)): (u64, (u64, &Bytes))| Record {
+            id: LogId { term, index },
+            block: false,
+            bytes: bytes.clone(),
+        };
+        storage.group(GroupId::SYSTEM).append((0..).zip(log).map(record).collect(), Box::new(drop)).unwrap();
+        let plan = GroupRecovery::plan(&storage, GroupId::SYSTEM, 0).await.unwrap().unwrap();
+        assert_eq!((plan.last_index, plan.cut_entries), (3, 2));
     }
 }

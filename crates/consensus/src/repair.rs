@@ -19,7 +19,7 @@ use crate::registry::Groups;
 use crate::status::Members;
 use crate::type_config::{Membership, Payload};
 use quorate_storage::{DamagedEntry, FoundEntry, StorageError};
-use quorate_types::{GroupId, LogId};
+use quorate_types::{GroupId, LogId, Voter};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -129,7 +129,8 @@ async fn repair(groups: &Arc<Groups>, entry: &DamagedEntry) -> Result<Attempt, S
             answers.push(answer.ok());
         }
     }
-    purge_if_applied(groups, entry).await?;
+    let successor = purged.iter().map(|(member, _)| **member).find(|member| members.voters.contains(member));
+    purge_if_applied(groups, entry, successor).await?;
     let storage = groups.storage().group(group);
     let blocks_start = is_waiting(groups, group).await && is_after(index, storage.progress().await.0);
     for (member, address) in purged.iter().filter(|_| blocks_start) {
@@ -156,20 +157,30 @@ async fn repair(groups: &Arc<Groups>, entry: &DamagedEntry) -> Result<Attempt, S
 }
 
 /// Begins to purge the log through an entry that this replica has applied, so that Raft never reads it. The entry stays damaged if messages
-/// in it are still needed.
-async fn purge_if_applied(groups: &Groups, entry: &DamagedEntry) -> Result<(), StorageError> {
+/// in it are still needed. `successor` is a voter that has purged the entry.
+async fn purge_if_applied(
+    groups: &Groups,
+    entry: &DamagedEntry,
+    successor: Option<Voter>,
+) -> Result<(), StorageError> {
     let (storage, index) = (groups.storage().group(entry.group), entry.id.index);
     if index < storage.first() || is_after(index, storage.progress().await.0) {
         return Ok(());
     }
     if let Some(group) = groups.get(entry.group) {
-        // Raft purges only what a snapshot covers, so the first attempt starts the snapshot and a later one purges. Both calls fail only
-        // when Raft has ended.
+        // The calls of Raft fail only when it has ended.
         let raft = group.raft();
-        if raft.watch_snapshot_progress().get().is_some_and(|snapshot| snapshot.index >= index) {
-            drop(raft.trigger().purge_log(index).await);
-        } else {
+        if raft.watch_snapshot_progress().get().is_none_or(|snapshot| snapshot.index < index) {
+            // Raft purges only entries that a snapshot covers. The next attempt continues.
             drop(raft.trigger().snapshot().await);
+            return Ok(());
+        }
+        drop(raft.trigger().purge_log(index).await);
+        sleep(RETRY_AFTER).await;
+        // A leader does not purge an entry that it is reading for a follower, and that read waits for the repair.
+        let is_stuck = storage.first() <= index && group.leadership().borrow().me;
+        if let Some(successor) = successor.filter(|_| is_stuck) {
+            drop(group.transfer_leader(successor).await);
         }
     } else if let Some(_no_start) = groups.prevent_start(entry.group).await {
         storage.purge_to_checkpoint().await?;

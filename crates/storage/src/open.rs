@@ -122,8 +122,13 @@ pub(crate) async fn open_salvaged(
     let (mut cut, nothing) = (BTreeMap::new(), Default::default());
     for group in groups {
         let (ledger, alive) = rows.ledgers.get(&group).unwrap_or(&nothing);
-        cut.insert(group, log.keep_usable(group, ledger.applied, alive));
-        log.settle(group, ledger.applied, alive);
+        // Rows that were rebuilt from a snapshot name only the blocks that the log has.
+        let source =
+            snapshot::newest(&**disk, group).await?.filter(|found| Some(found.last) == ledger.applied);
+        let mut alive = alive.clone();
+        alive.extend(source.into_iter().flat_map(|found| found.live));
+        cut.insert(group, log.keep_usable(group, ledger.applied, &alive));
+        log.settle(group, ledger.applied, &alive);
     }
     log.finish()?;
     let log = Log::start(Arc::clone(disk), StorageOptions::default(), log);

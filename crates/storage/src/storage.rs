@@ -122,7 +122,7 @@ impl Storage {
     /// anything before [`Storage::accept_salvage`]. Until then, later starts find the directory as damaged as it was.
     ///
     /// # Errors
-    /// [`OpenError`] when the disk fails, or when a group has lost both its rows and its snapshot.
+    /// [`OpenError`] when the disk fails, or when the row store and the snapshot of any group are both lost.
     pub fn salvage(
         disk: Arc<dyn Disk>,
         store: Arc<dyn OpenStore>,
@@ -140,7 +140,13 @@ impl Storage {
     /// When the disk refuses.
     pub async fn accept_salvage(&self) -> Result<(), StorageError> {
         left::write(&*self.shared.disk, &AllLeft::new()).await?;
-        self.shared.log.accept_salvage().await
+        self.shared.log.accept_salvage().await?;
+        // The rows may not name all blocks that the salvage has kept.
+        let mut places = Vec::new();
+        for (id, group) in &self.shared.log.lock().groups {
+            places.extend(group.blocks_from(0).map(|(index, slot)| ledger::place(*id, index, slot)));
+        }
+        Ok(self.shared.store.apply(places).await?)
     }
 
     async fn new(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>, opened: Opened) -> Result<Self, OpenError> {

@@ -153,7 +153,7 @@ async fn take(
             biased;
             Some((delivery, outcome)) = committing.next(), if !committing.is_empty() => {
                 idle_since = Instant::now();
-                let shard = delivery.shard();
+                let shard = Delivery::shard(&delivery);
                 if !note(delivery, outcome, moved)? {
                     taken -= 1;
                     // Each held message uses up credit, so the credit grows with them as far as it can.

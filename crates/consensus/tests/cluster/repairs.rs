@@ -210,3 +210,34 @@ async fn damaged_replica_refuses_a_snapshot_that_is_not_newer_than_its_state() {
     assert!(refusal.message().contains("not newer"), "{refusal}");
     assert_eq!(storage.recovered().await.unwrap(), before);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_catches_up_when_the_only_copy_of_an_entry_that_it_needs_is_damaged() {
+    let mut cluster = Cluster::start().await;
+    let mut publisher = Publisher::open(&cluster).await;
+    cluster.converge().await;
+    let restart_node_1 = async |cluster: &mut Cluster| {
+        let node = cluster.nodes.get_mut(&1).unwrap();
+        node.stop().await;
+        node.options.tail_entries = 10_000;
+        cluster.boot(1).await;
+    };
+    restart_node_1(&mut cluster).await;
+    cluster.nodes.get_mut(&3).unwrap().kill();
+    let leader = cluster.group(cluster.leader().await);
+    let (marker, _) = batch::commit(&leader, batch::marker("only-copy"), false).await.unwrap();
+    let entries = publish(&cluster, &mut publisher, 250).await;
+    until("node 2 has purged the entry", || async {
+        cluster.group(2).status().purged.filter(|p| p.index > marker.index)
+    })
+    .await;
+    // After a start no entry is in memory.
+    restart_node_1(&mut cluster).await;
+    while cluster.leader().await != 1 {
+        cluster.converge().await;
+        cluster.group(2).transfer_leader(cluster.nodes[&1].me).await.unwrap();
+    }
+    cluster.nodes[&1].damage(b"only-copy").await;
+    cluster.boot(3).await;
+    check_whole(&cluster, &entries).await;
+}

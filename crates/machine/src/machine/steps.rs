@@ -60,7 +60,7 @@ impl Machine {
                 add(&|left| shard.steps_of_settle(*consumer, settlements, estimate, left));
             }
             Op::Commit(commit) => {
-                for CommitSettle { subscription, token, settlements } in &commit.settles {
+                for CommitSettle { subscription, token, settlements, .. } in &commit.settles {
                     let holder =
                         shard.subscription_names.get(subscription).and_then(|id| shard.holder(*id, token));
                     let Some(consumer) = holder else { continue };

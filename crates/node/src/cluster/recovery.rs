@@ -27,14 +27,14 @@ pub struct Recovery {
 pub struct RecoverableGroup {
     /// Which one.
     pub id: GroupId,
-    /// Its namespace. Empty for the system's group.
+    /// Its namespace. Empty for the system's group, and for a group that it does not know. The node deletes such a group when it starts.
     pub namespace: String,
     /// Index of the last entry that is kept.
     pub last_index: u64,
     /// The log time of the last entries. Newer messages of the group are lost. `None` if nothing was ever written.
     pub written: Option<Millis>,
     /// Number of kept entries whose messages have lost their content.
-    pub damaged_entries: u64,
+    pub damaged_entries: usize,
     /// Number of entries at the end of the log that are given up, because the first of them is destroyed.
     pub cut_entries: u64,
 }
@@ -96,7 +96,11 @@ impl Recovery {
                 namespace: names.remove(&id).unwrap_or_default(),
                 last_index: plan.last_index,
                 written: Some(state.now()).filter(|time| time.get() > 0),
-                damaged_entries: plan.damaged_entries,
+                damaged_entries: state
+                    .live_blocks()
+                    .iter()
+                    .filter(|index| plan.lost_blocks.contains(index))
+                    .count(),
                 cut_entries: plan.cut_entries,
             });
             plans.push(plan);

@@ -39,7 +39,7 @@ pub(crate) struct Replay {
     /// See [`State::salvaged`].
     pub(super) salvaged: bool,
     upto: u64,
-    tail: Tail,
+    pub(super) tail: Tail,
     finished: BTreeMap<GroupId, Group>,
 }
 

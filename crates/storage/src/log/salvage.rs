@@ -11,11 +11,12 @@ use super::segment::{DIR, SegmentId};
 use super::state::{Queued, Segment};
 use super::writer::Tail;
 use super::{DAMAGED, Log, index};
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 use crate::error::{OpenError, StorageError, io};
 use crate::file::remove_if_there;
 use quorate_types::{GroupId, LogId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The place of a block whose record was not found. Segments are numbered from 1.
 const NOWHERE: Place = Place { segment: 0, offset: 0 };
@@ -25,15 +26,12 @@ const NOWHERE: Place = Place { segment: 0, offset: 0 };
 /// # Errors
 /// When the disk fails, or a newer program wrote the log.
 pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
+    let mut segments = list(disk).await?.segments;
+    let (id, file) = empty_newest_segment(disk, &mut segments).await?;
     let mut found = Vec::new();
-    for id in list(disk).await?.segments {
+    for id in segments {
         let path = id.path();
         let file = open_file(disk, &path, false).await?;
-        if file.size().await.map_err(io("measuring", &path))? == 0 {
-            // An earlier salvage created it, and was not accepted.
-            remove_if_there(disk, &path).await?;
-            continue;
-        }
         let (records, indexed) = match index::read(disk, id).await? {
             Some(records) => (records, true),
             None => {
@@ -46,10 +44,8 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
         found.push((Segment { end: records.end, sealed: true, indexed, ..Segment::new(id, file) }, records));
     }
     let previous = found.last().map(|(segment, _)| (segment.id.number, segment.end));
-    let id = SegmentId::new(previous.map_or(0, |(number, _)| number) + 1, disk.random());
-    let file = open_file(disk, &id.path(), true).await?;
-    disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
-    let tail = Tail { segment: id, file: file.clone(), end: 0, write: 0, previous, marks: BTreeMap::new() };
+    let tail =
+        Tail { segment: id, file: Arc::clone(&file), end: 0, write: 0, previous, marks: BTreeMap::new() };
     let mut replay = Replay::new(tail, 0);
     replay.salvaged = true;
     replay.segments.insert(id.number, Segment::new(id, file));
@@ -59,6 +55,24 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
         replay.segments.insert(segment.id.number, segment);
     }
     Ok(replay)
+}
+
+/// The segment in which the log continues. An empty newest one, as an earlier salvage leaves it, is taken out of `segments` and used.
+async fn empty_newest_segment(
+    disk: &dyn Disk,
+    segments: &mut BTreeSet<SegmentId>,
+) -> Result<(SegmentId, Arc<dyn DiskFile>), StorageError> {
+    if let Some(newest) = segments.last().copied() {
+        let file = open_file(disk, &newest.path(), false).await?;
+        if file.size().await.map_err(io("measuring", &newest.path()))? == 0 {
+            segments.remove(&newest);
+            return Ok((newest, file));
+        }
+    }
+    let id = SegmentId::new(segments.last().map_or(0, |newest| newest.number) + 1, disk.random());
+    let file = open_file(disk, &id.path(), true).await?;
+    disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
+    Ok((id, file))
 }
 
 /// A replay removes each group that the head of a segment does not name. So a head that may lack a group must not count as a head.
@@ -86,6 +100,8 @@ impl Replay {
     ) -> u64 {
         let replayed = self.groups.entry(group).or_default();
         let received = std::mem::take(&mut replayed.received);
+        // The record of their install may be lost. With this mark, later starts also take in the received blocks.
+        replayed.mark.installed = Some(Place { segment: self.tail.segment.number, offset: 0 });
         for index in alive {
             // A block that came with a snapshot is committed. An entry with the same index may not be.
             if let Some(slot) = received.get(index) {

@@ -98,3 +98,38 @@ async fn unreadable_page_anywhere_costs_no_entry_before_it() {
         assert!(number > 1 || kept == ENTRIES, "page {page}: damage before the checkpoint cut the log");
     }
 }
+
+#[tokio::test]
+async fn blocks_are_reported_as_missing_after_the_row_store_was_rebuilt() {
+    let (disk, store) = three_segments().await;
+    let storage = open(&disk, &store).await.unwrap();
+    storage.group(GROUP).purge_to_checkpoint().await.unwrap();
+    storage.close().await;
+    restart_later(&disk, &store);
+    store.damage();
+    remove(&disk, &segment(&disk, 1)).await;
+    // Without a second loss, a normal start would take the missing blocks for dropped ones.
+    disk.lose_sector(&segment(&disk, 3), 4_096).unwrap();
+    assert!(recover(&disk, &store).await.2 >= 36);
+}
+
+#[tokio::test]
+async fn received_blocks_are_kept_when_the_record_of_their_install_is_destroyed() {
+    let (disk, store) = (SimDisk::new(5), SimStore::new(5));
+    let storage = open(&disk, &store).await.unwrap();
+    let group = storage.group(GROUP);
+    group.take_block(id(1, 3), body(1, 3, 400)).unwrap();
+    group.sync().await.unwrap();
+    let install = usize::try_from(storage.stats().log_bytes).unwrap();
+    group.install(b"m".to_vec(), id(1, 9), Vec::new(), vec![3]).await.unwrap();
+    storage.close().await;
+    restart_later(&disk, &store);
+    (0..4).for_each(|byte| disk.flip_bit(&segment(&disk, 1), install + byte, 0).unwrap());
+
+    let (storage, _) = Storage::salvage(disk.mount(), store.mount()).await.unwrap();
+    storage.accept_salvage().await.unwrap();
+    storage.close().await;
+    restart_later(&disk, &store);
+    let group = open(&disk, &store).await.unwrap().group(GROUP);
+    assert_eq!(group.entry(3).await.unwrap(), Some(body(1, 3, 400)));
+}

@@ -70,7 +70,14 @@ fn plan(recovery: &Recovery) -> String {
          - Messages whose ack did not reach this disk are delivered again.\n\
          - The other nodes must start with empty data directories. What only their disks have is not part of the cluster any more."
     );
-    for &RecoverableGroup { id, damaged_entries, cut_entries, .. } in recovery.groups() {
+    for RecoverableGroup { id, namespace, damaged_entries, cut_entries, .. } in
+        recovery.groups().iter().cloned()
+    {
+        if id.get() != 0 && namespace.is_empty() {
+            text += &format!(
+                "\n- Group {id} belongs to no namespace that this disk knows. It is deleted with all its messages."
+            );
+        }
         if damaged_entries > 0 {
             text += &format!(
                 "\n- Group {id}: {damaged_entries} log entries are damaged. Their messages are delivered without content, with the header \

@@ -35,6 +35,12 @@ pub fn tick() -> Bytes {
     entry::encode(&batch(vec![leader_op(Op::Tick)], Bytes::new()))
 }
 
+/// An entry without a block that contains `name`.
+pub fn marker(name: &str) -> Bytes {
+    let op = Op::CreateTopic { topic: TopicName::parse(name).unwrap(), config: TopicConfig::default() };
+    entry::encode(&batch(vec![leader_op(op)], Bytes::new()))
+}
+
 /// Hands an entry to `group` and waits for its replies.
 pub async fn commit(group: &Group, bytes: Bytes, block: bool) -> Result<(LogId, Vec<Reply>), ProposeError> {
     let unknown = ProposeError::Unknown { group: group.id() };
