@@ -17,7 +17,7 @@ use crate::group::members_of;
 use crate::network::{ask_for_entry, ask_for_snapshot};
 use crate::registry::Groups;
 use crate::status::Members;
-use crate::type_config::{Membership, Payload};
+use crate::type_config::{Membership, Payload, log_id};
 use quorate_storage::{DamagedEntry, FoundEntry, StorageError};
 use quorate_types::{GroupId, LogId, Voter};
 use std::collections::BTreeMap;
@@ -170,8 +170,10 @@ async fn purge_if_applied(
     if let Some(group) = groups.get(entry.group) {
         // The calls of Raft fail only when it has ended.
         let raft = group.raft();
-        if raft.watch_snapshot_progress().get().is_none_or(|snapshot| snapshot.index < index) {
-            // Raft purges only entries that a snapshot covers. The next attempt continues.
+        // Raft purges only entries that a snapshot covers. It resumes a purge that it postponed as leader only after a new snapshot.
+        let term = group.replica().applied_state().0.map_or(0, |applied| applied.term);
+        let snapshot = raft.watch_snapshot_progress().get().as_ref().map(log_id);
+        if snapshot.is_none_or(|snapshot| snapshot.index < index || snapshot.term < term) {
             drop(raft.trigger().snapshot().await);
             return Ok(());
         }
