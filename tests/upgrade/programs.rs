@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit whose program is upgraded. It has the same disk formats and the same protocol between nodes as this tree. Until 1.0, a
 /// change that replaces a format sets this to a commit that already has the new one.
-pub(crate) const OLDER: &str = "6dec7b17c74ddfaa25d29a1f79fcd6b69719a2ff";
+pub(crate) const OLDER: &str = "cc5dfeb13cb1b433b6ea3d090f4d344b84df9344";
 
 /// Where both are.
 #[derive(Clone, Debug)]
