@@ -1,4 +1,4 @@
-//! `quorate cluster recover`: a cluster goes on with what one disk has, after the majority of its disks was lost.
+//! `quorate cluster recover`: a cluster continues with the data of one disk, after the majority of its disks was lost.
 
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::environment::Environment;

@@ -39,7 +39,7 @@ pub(crate) struct Scan {
     pub(crate) salvaged: bool,
 }
 
-/// What a scan does at a record that is destroyed, which means that no other replica could supply it.
+/// How a scan treats a destroyed record: one that is neither torn, nor correctable, nor an entry with a valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnDestroyed {
     /// Fail with [`StorageError::Corrupt`].

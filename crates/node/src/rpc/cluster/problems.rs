@@ -13,6 +13,12 @@ const TIME_AHEAD_MS_MAX: u64 = 5_000;
 /// All of it, the worst first.
 #[must_use]
 pub(crate) fn problems(status: &StatusResponse) -> Vec<Problem> {
+    if status.nodes.is_empty() {
+        let text =
+            format!("node {} has no data yet, so it does not know the state of its cluster", status.node);
+        let advice = "ask each other node with `quorate cluster status --nodes ADDRESS`. A node that still has its data says what helps";
+        return vec![problem(Severity::Critical, "NOT_JOINED", text, advice)];
+    }
     let mut found = Vec::new();
     for node in &status.nodes {
         found.extend(of_node(node));
@@ -160,10 +166,13 @@ fn without_majority(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
         let away: Vec<u64> = rest.into_iter().filter(|node| !has(group, *node)).collect();
         return format!("start its nodes {} again, with their data", list(&away));
     }
+    let last_resort = match rest.as_slice() {
+        [] => "restore a backup".to_owned(),
+        rest => format!("stop node {}, and run `quorate cluster recover` there", list(rest)),
+    };
     format!(
-        "if the data of nodes {} still exists somewhere, stop these nodes and start them with it. If it is lost for good, stop node {}, and run `quorate cluster recover` there: see docs/operations.md",
-        list(&lost),
-        list(&rest)
+        "if the data of nodes {} still exists somewhere, stop these nodes and start them with it. If it is lost for good, {last_resort}: see docs/operations.md",
+        list(&lost)
     )
 }
 

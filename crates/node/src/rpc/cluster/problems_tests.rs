@@ -99,6 +99,13 @@ fn recovery_is_advised_only_when_most_of_the_data_is_lost() {
 }
 
 #[test]
+fn node_without_data_refers_to_the_other_nodes() {
+    let status = StatusResponse { node: 2, groups: vec![Group::default()], ..StatusResponse::default() };
+    let codes: Vec<String> = problems(&status).into_iter().map(|problem| problem.code).collect();
+    assert_eq!(codes, ["NOT_JOINED"]);
+}
+
+#[test]
 fn time_that_is_ahead_of_the_clocks_is_told() {
     assert!(codes(|s| s.groups[0].time_ahead_ms = 5_000).is_empty());
     assert_eq!(codes(|s| s.groups[0].time_ahead_ms = 86_400_000), ["TIME_AHEAD"]);
