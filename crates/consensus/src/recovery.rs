@@ -49,7 +49,7 @@ impl GroupRecovery {
         let mut damaged_entries = storage.damaged();
         damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= last_index);
         for damaged in damaged_entries {
-            if let Some(bytes) = storage.corrected(&damaged).await? {
+            if let Some(bytes) = storage.corrected(&damaged).await {
                 replacements.push((damaged, bytes));
                 continue;
             }
@@ -57,7 +57,7 @@ impl GroupRecovery {
             let bytes = if damaged.id.index < group.first() {
                 Some(entry::lost())
             } else {
-                storage.remains(&damaged).await?.and_then(|remains| entry::with_lost_block(&remains))
+                storage.remains(&damaged).await.and_then(|remains| entry::with_lost_block(&remains))
             };
             let Some(bytes) = bytes else {
                 let Some(before) = damaged.id.index.checked_sub(1) else { return Ok(None) };

@@ -150,7 +150,7 @@ async fn repair(groups: &Arc<Groups>, entry: &DamagedEntry) -> Result<Attempt, S
         storage.truncate_after(index.checked_sub(1)).await?;
         return Ok(Attempt::Repaired);
     }
-    let Some(corrected) = groups.storage().corrected(entry).await? else { return Ok(Attempt::Irreparable) };
+    let Some(corrected) = groups.storage().corrected(entry).await else { return Ok(Attempt::Irreparable) };
     tracing::warn!(%group, index, "no replica has a damaged entry: its flipped bit is corrected");
     groups.storage().repair(entry, corrected).await?;
     Ok(Attempt::Repaired)

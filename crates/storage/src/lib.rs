@@ -34,7 +34,7 @@ pub use log::{DamagedEntry, Done, FoundEntry, Record};
 pub use options::StorageOptions;
 pub use snapshot::{Row, StoredSnapshot};
 pub use stats::{SYNC_BUCKETS_US, StorageStats};
-pub use storage::{Storage, has_data, set_aside, unused_aside};
+pub use storage::{CutEntries, Storage, has_data, set_aside, unused_aside};
 pub use store::{
     Change, KEY_BYTES_MAX, OpenStore, Pair, SimStore, SledStore, Store, StoreError, StoreFuture,
     VALUE_BYTES_MAX,

@@ -9,7 +9,7 @@ use crate::left::{self, AllLeft};
 use crate::log::{DAMAGED, Log, Replay, record::Kind, replay, salvage};
 use crate::options::StorageOptions;
 use crate::snapshot::{self, StoredSnapshot};
-use crate::storage::STORE_BROKEN;
+use crate::storage::{CutEntries, STORE_BROKEN};
 use crate::store::{Change, Key, OpenStore, Store, StoreError};
 use quorate_types::GroupId;
 use quorate_types::probe;
@@ -112,7 +112,7 @@ pub(crate) async fn open(
 pub(crate) async fn open_salvaged(
     disk: &Arc<dyn Disk>,
     opener: &dyn OpenStore,
-) -> Result<(Opened, BTreeMap<GroupId, u64>), OpenError> {
+) -> Result<(Opened, CutEntries), OpenError> {
     snapshot::prepare(&**disk).await?;
     let mut log = salvage(&**disk).await?;
     let (store, rows) = open_rows(disk, opener, &log).await?;

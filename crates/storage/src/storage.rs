@@ -31,6 +31,9 @@ pub struct Storage {
     shared: Arc<Shared>,
 }
 
+/// For each group, the number of log entries that [`Storage::salvage`] has left out.
+pub type CutEntries = BTreeMap<GroupId, u64>;
+
 /// A group's ledger, locked for as long as a change of it takes.
 pub(crate) type SharedLedger = Arc<AsyncMutex<Ledger>>;
 
@@ -126,7 +129,7 @@ impl Storage {
     pub fn salvage(
         disk: Arc<dyn Disk>,
         store: Arc<dyn OpenStore>,
-    ) -> BoxFuture<'static, Result<(Self, BTreeMap<GroupId, u64>), OpenError>> {
+    ) -> BoxFuture<'static, Result<(Self, CutEntries), OpenError>> {
         Box::pin(async move {
             let (opened, cut) = open::open_salvaged(&disk, &*store).await?;
             Ok((Self::new(disk, store, opened).await?, cut))
@@ -272,18 +275,12 @@ impl Storage {
     ///
     /// Larger damage can be mistaken for a flipped bit, once in 2^32 for each bit of the entry. So this is for entries that no other
     /// replica can repair.
-    ///
-    /// # Errors
-    /// Only fatal ones.
-    pub async fn corrected(&self, entry: &DamagedEntry) -> Result<Option<Bytes>, StorageError> {
+    pub async fn corrected(&self, entry: &DamagedEntry) -> Option<Bytes> {
         self.shared.log.corrected(entry).await
     }
 
     /// The bytes that the disk has in the place of a damaged entry, with zeros for unreadable pages. `None` if its file is missing.
-    ///
-    /// # Errors
-    /// Only fatal ones.
-    pub async fn remains(&self, entry: &DamagedEntry) -> Result<Option<Bytes>, StorageError> {
+    pub async fn remains(&self, entry: &DamagedEntry) -> Option<Bytes> {
         self.shared.log.remains(entry).await
     }
 

@@ -144,25 +144,24 @@ impl Log {
     }
 
     /// The bytes of an entry of which only one bit has flipped. `None` if more is wrong.
-    pub(crate) async fn corrected(&self, entry: &DamagedEntry) -> Result<Option<Bytes>, StorageError> {
-        let Some((file, offset)) = self.body_of(entry)? else { return Ok(None) };
+    pub(crate) async fn corrected(&self, entry: &DamagedEntry) -> Option<Bytes> {
+        let (file, offset) = self.body_of(entry)?;
         // An entry with an unreadable page has more damage than one bit.
-        let remains = file.read_at(offset, entry.len as usize).await.ok();
-        Ok(remains.and_then(|bytes| flipped_bit::correct(&bytes, entry.crc)).map(Bytes::from))
+        let remains = file.read_at(offset, entry.len as usize).await.ok()?;
+        flipped_bit::correct(&remains, entry.crc).map(Bytes::from)
     }
 
     /// The bytes that the disk has in the place of a damaged entry, with zeros for unreadable pages. `None` if its file is missing.
-    pub(crate) async fn remains(&self, entry: &DamagedEntry) -> Result<Option<Bytes>, StorageError> {
-        let Some((file, offset)) = self.body_of(entry)? else { return Ok(None) };
-        Ok(unreadable::read(&*file, offset, entry.len as usize).await.ok())
+    pub(crate) async fn remains(&self, entry: &DamagedEntry) -> Option<Bytes> {
+        let (file, offset) = self.body_of(entry)?;
+        unreadable::read(&*file, offset, entry.len as usize).await.ok()
     }
 
     /// The file and the offset of a damaged entry's bytes.
-    fn body_of(&self, entry: &DamagedEntry) -> Result<Option<(Arc<dyn DiskFile>, u64)>, StorageError> {
-        let state = self.usable()?;
-        let Some(place) = state.damaged.get(&(entry.group, entry.id.index)) else { return Ok(None) };
-        let segment = state.segments.get(&place.segment);
-        Ok(segment.map(|segment| (Arc::clone(&segment.file), place.offset + HEADER_LEN as u64)))
+    fn body_of(&self, entry: &DamagedEntry) -> Option<(Arc<dyn DiskFile>, u64)> {
+        let state = self.lock();
+        let place = state.damaged.get(&(entry.group, entry.id.index))?;
+        Some((Arc::clone(&state.segments.get(&place.segment)?.file), place.offset + HEADER_LEN as u64))
     }
 
     /// Writes other bytes in the place of a damaged entry.

@@ -48,7 +48,7 @@ async fn single_flipped_bit_outside_an_entry_is_corrected() {
         // The entry is written again, with the bytes that are whole.
         let damaged = storage.damaged();
         assert_eq!(damaged.len(), 1, "{offset}");
-        let corrected = storage.corrected(&damaged[0]).await.unwrap().unwrap();
+        let corrected = storage.corrected(&damaged[0]).await.unwrap();
         assert!(storage.repair(&damaged[0], corrected).await.unwrap(), "{offset}");
         assert_eq!(all(&storage.group(GROUP)).await.len(), 10, "{offset}");
     }
