@@ -1,9 +1,10 @@
 //! The planted bugs: mistakes that the code can be told to make ([`quorate_types::probe::planted`]), each of which the
 //! oracle must notice.
 //!
-//! To add one: `probe::planted("…")` where the mistake is made, and its name here.
+//! To add one: `probe::planted("…")` where the mistake is made, and its name here. A bug that seeds rarely show gets a story in
+//! `tests/rare_faults.rs` instead.
 
-/// All of them.
+/// The bugs that seeds must notice.
 pub const BUGS: &[&str] = &[
     // The log and its disk.
     "skip the fsync",
@@ -11,7 +12,6 @@ pub const BUGS: &[&str] = &[
     "go on after a failed fsync",
     "ignore checksums",
     "retire a segment that is needed",
-    "a damaged entry is skipped",
     "an unreadable sector stops the node",
     "write rows ahead of the log",
     // Consensus.
@@ -22,7 +22,6 @@ pub const BUGS: &[&str] = &[
     "apply twice",
     "a snapshot leaves out a row",
     "read without asking a majority",
-    "connect by name only",
     // The machine.
     "ignore the attempt of a settle",
     "a nack is an ack",

@@ -9,7 +9,7 @@ use crate::world::World;
 use quorate_client::Client;
 use quorate_machine::{Shard, System};
 use quorate_node::Config;
-use quorate_storage::Storage;
+use quorate_storage::{SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, probe};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -27,6 +27,14 @@ pub struct Story {
 
 /// Work that goes on while the story does.
 pub struct Doing<T>(Rc<RefCell<Option<T>>>);
+
+impl<T> Doing<T> {
+    /// Whether [`Story::finish`] would return at once.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+}
 
 impl Story {
     /// Tells a story on a thread of its own, beginning with a cluster that has formed. `change` may change how it is
@@ -101,7 +109,7 @@ impl Story {
     /// # Panics
     /// When it takes too long.
     pub fn finish<T>(&mut self, doing: &Doing<T>) -> T {
-        self.wait(|_| doing.0.borrow().is_some());
+        self.wait(|_| doing.is_done());
         let done = doing.0.borrow_mut().take();
         let Some(done) = done else { unreachable!("it was waited for") };
         done
@@ -123,6 +131,17 @@ impl Story {
             assert!(self.world.now() < begun + PATIENCE, "what was waited for does not come");
             self.step();
         }
+    }
+
+    /// Lets the code make a planted mistake from now on.
+    pub fn plant(&mut self, bug: &'static str) {
+        probe::begin(Some(bug));
+    }
+
+    /// The disk of a node.
+    #[must_use]
+    pub fn disk(&self, node: u64) -> SimDisk {
+        self.world.cluster.node(at(node)).disk.clone()
     }
 
     /// Lets time pass.

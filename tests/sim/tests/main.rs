@@ -6,6 +6,7 @@ mod members;
 mod namespaces;
 mod placement;
 mod pressure;
+mod rare_faults;
 mod regressions;
 mod restores;
 mod routing;
