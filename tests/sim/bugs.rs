@@ -22,6 +22,7 @@ pub const BUGS: &[&str] = &[
     "apply twice",
     "a snapshot leaves out a row",
     "read without asking a majority",
+    "connect by name only",
     // The machine.
     "ignore the attempt of a settle",
     "a nack is an ack",

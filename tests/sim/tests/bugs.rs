@@ -17,9 +17,11 @@ const SAMPLE: &[&str] = &["skip the fsync", "apply twice", "confirm before commi
 /// bug: then the search continues with the first seeds, which takes minutes, and prints the seed to put here instead.
 const KNOWN: &[(&str, u64)] = &[
     ("ignore the attempt of a settle", 133),
-    ("ignore checksums", 66),
+    ("ignore checksums", 26),
     ("write rows ahead of the log", 47),
     ("what expired is delivered", 26),
+    ("a slow leader keeps leading", 25),
+    ("connect by name only", 22),
     ("a full backlog keeps what is oldest", 18),
     ("a full backlog takes publishes", 13),
     ("a message id is not known again", 10),
