@@ -40,6 +40,10 @@ const SEEDS: &[(u64, &str)] = &[
         7727,
         "a node whose clock had jumped before it was elected led by that clock, and leases ended hours early",
     ),
+    (
+        1215,
+        "a follower installed a snapshot of entries that were in its log, and openraft's progress went backwards",
+    ),
     (298, "a follower said that less was committed than it had applied"),
     (
         91,

@@ -111,6 +111,7 @@ impl Receiver {
     ) -> Result<Vote, ReceiveError> {
         match self {
             Self::Running { raft, .. } => {
+                commit_if_in_log(raft, vote, &meta).await?;
                 let snapshot = openraft::Snapshot { meta, snapshot: Arc::new(Image::received(rows, live)) };
                 let answer =
                     raft.install_full_snapshot(vote, snapshot).await.map_err(|_| ReceiveError::Stopped)?;
@@ -130,6 +131,22 @@ impl Receiver {
             }
         }
     }
+}
+
+/// Commits the last entry of a snapshot if this replica's log already has it. openraft then ignores the snapshot, and the replica
+/// applies its own log instead (Raft paper §7).
+///
+/// Installing that snapshot would move openraft's record of submitted entries backwards (0.10.0-alpha.37), and the entries after the
+/// snapshot would not be applied until another one arrives.
+async fn commit_if_in_log(raft: &Raft, vote: Vote, meta: &SnapshotMeta) -> Result<(), ReceiveError> {
+    if vote.is_committed() {
+        let last = meta.last_log_id;
+        let heartbeat =
+            codec::AppendRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+        // A conflict is the usual answer: the entry is missing, and the snapshot is needed.
+        raft.append_entries(heartbeat).await.map_err(|_| ReceiveError::Stopped)?;
+    }
+    Ok(())
 }
 
 /// Takes one snapshot and sends what the sender must know to `replies`.
@@ -231,4 +248,51 @@ async fn next(
 ) -> Result<snapshot_frame::Frame, ReceiveError> {
     let frame = std::future::poll_fn(|cx| Pin::new(&mut *frames).poll_next(cx)).await;
     frame.transpose()?.and_then(|frame| frame.frame).ok_or(ReceiveError::Ended)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::type_config::{Entry, Membership, Payload, Peer, StoredMembership, raft_log_id};
+    use crate::{ConsensusOptions, EffectSink, GroupEvent, Registry};
+    use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
+    use quorate_types::{ClusterId, GroupId, Voter};
+    use std::collections::BTreeMap;
+    use tokio::time::Instant;
+
+    struct IgnoreEffects;
+
+    impl EffectSink for IgnoreEffects {
+        fn emit(&self, _: GroupEvent) {}
+    }
+
+    #[tokio::test]
+    async fn entries_after_a_snapshot_are_applied_although_they_arrived_before_it() {
+        let (disk, store) = (SimDisk::new(1).mount(), SimStore::new(1).mount());
+        let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
+        let (leader, me, options) = (Voter::from(1), Voter::from(2), ConsensusOptions::default());
+        let (network, effects) = (Arc::new(quorate_wire::TcpNet), Arc::new(IgnoreEffects));
+        let registry = Registry::new(me, ClusterId::new(1), storage, network, options, effects);
+        let group = registry.start_group(GroupId::new(1), None).await.unwrap();
+
+        let id = |index| raft_log_id(LogId { term: 1, index });
+        let peers = BTreeMap::from([leader, me].map(|voter| (voter, Peer { address: "127.0.0.1:1".into() })));
+        let members = Membership::new(vec![BTreeSet::from([leader])], peers).unwrap();
+        let payloads = [Payload::Membership(members.clone()), Payload::Blank, Payload::Blank, Payload::Blank];
+        let entries = (0..).zip(payloads).map(|(index, payload)| Entry { log_id: id(index), payload });
+        let vote = Vote::new_committed(1, leader);
+        let append = |prev_log_id, entries, leader_commit| {
+            group.raft().append_entries(codec::AppendRequest { vote, prev_log_id, entries, leader_commit })
+        };
+        assert!(append(None, entries.collect(), None).await.unwrap().is_success());
+
+        let last_membership = StoredMembership::new(Some(id(0)), members);
+        let meta = SnapshotMeta { last_log_id: Some(id(1)), last_membership, ..SnapshotMeta::default() };
+        let receiver = Receiver::Running { raft: group.raft().clone(), replica: Arc::clone(group.replica()) };
+        receiver.install(vote, meta, Vec::new(), Vec::new()).await.unwrap();
+
+        // A heartbeat commits the rest, and no further entry follows.
+        assert!(append(Some(id(3)), Vec::new(), Some(id(3))).await.unwrap().is_success());
+        group.wait_applied(3, Instant::now() + Duration::from_secs(5)).await.unwrap();
+    }
 }
