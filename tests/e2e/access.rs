@@ -18,14 +18,15 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
 
 const ADMIN: &str = "a-password-of-the-admin";
-const CLERK: &str = "a-password-of-the-clerk";
+pub const CLERK: &str = "a-password-of-the-clerk";
 
 /// A cluster where clients say who they are; its own clients are the admin.
-async fn start(nodes: usize, more: impl Fn(&Path) -> Result<Vec<String>>) -> Result<Cluster> {
+pub async fn start(nodes: usize, more: impl Fn(&Path) -> Result<Vec<String>>) -> Result<Cluster> {
     let mut cluster = Cluster::new(nodes)?;
     let file = cluster.directory()?.join("admin.txt");
     std::fs::write(&file, format!("{ADMIN}\n"))?;
     let mut arguments = vec!["--auth".to_owned(), format!("--auth-admin-password-file={}", file.display())];
+    arguments.extend(peer_tls(cluster.directory()?)?);
     arguments.extend(more(cluster.directory()?)?);
     cluster.options.credentials = Some(Credentials::password("admin", ADMIN)?);
     for node in &mut cluster.nodes {
@@ -38,7 +39,15 @@ async fn start(nodes: usize, more: impl Fn(&Path) -> Result<Vec<String>>) -> Res
     Ok(cluster)
 }
 
-fn nothing_more(_: &Path) -> Result<Vec<String>> {
+/// The arguments for mutual TLS between nodes, which `--auth` requires.
+fn peer_tls(directory: &Path) -> Result<Vec<String>> {
+    let authority = Authority::new(directory, "peers-ca")?;
+    let own = authority.issue("peer", 2090)?;
+    let files = [("cert", own.cert), ("key", own.key), ("ca", authority.ca)];
+    Ok(files.iter().map(|(what, path)| format!("--tls-peer-{what}={}", path.display())).collect())
+}
+
+pub fn nothing_more(_: &Path) -> Result<Vec<String>> {
     Ok(Vec::new())
 }
 
@@ -49,7 +58,7 @@ impl Cluster {
     }
 
     /// A user clerk with a role of its own, as whom the client comes; known to all nodes.
-    async fn clerk(&self, grants: &[(&[&str], &str)]) -> Result<Client> {
+    pub async fn clerk(&self, grants: &[(&[&str], &str)]) -> Result<Client> {
         let admin = self.client(0)?;
         admin.put_role("clerk", grants.iter().map(grant).collect()).await?;
         admin.create_user("clerk", Some(CLERK), &["clerk".to_owned()]).await?;
@@ -73,7 +82,7 @@ fn grant((permissions, names): &(&[&str], &str)) -> v1::Grant {
     v1::Grant { permissions, namespace: "default".to_owned(), names: (*names).to_owned() }
 }
 
-trait Outcome {
+pub trait Outcome {
     fn refusal(self) -> Result<Refusal>;
 }
 
@@ -104,7 +113,7 @@ impl<T> Outcome for Result<T, ConsumeError> {
     }
 }
 
-fn expect(reason: Reason, outcome: impl Outcome) -> Result<()> {
+pub fn expect(reason: Reason, outcome: impl Outcome) -> Result<()> {
     let refusal = outcome.refusal().with_context(|| format!("{reason} was expected"))?;
     ensure!(refusal.reason == reason, "{reason} was expected, not {refusal}");
     Ok(())
@@ -377,6 +386,7 @@ async fn a_certificate_says_who_comes() -> Result<()> {
     let own = authority.issue("node", 2090)?;
     let file = cluster.directory()?.join("admin.txt");
     std::fs::write(&file, ADMIN)?;
+    let peer_tls = peer_tls(cluster.directory()?)?;
     let node = &mut cluster.nodes[0];
     node.arguments = vec![
         "--auth".to_owned(),
@@ -385,6 +395,7 @@ async fn a_certificate_says_who_comes() -> Result<()> {
         format!("--tls-client-key={}", own.key.display()),
         format!("--tls-client-ca={}", authority.ca.display()),
     ];
+    node.arguments.extend(peer_tls);
     node.start()?;
     cluster.options = authority.trusted(None)?;
     cluster.options.credentials = Some(Credentials::password("admin", ADMIN)?);

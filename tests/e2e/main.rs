@@ -12,6 +12,7 @@
 )]
 
 mod access;
+mod attacks;
 mod backup;
 mod commands;
 mod confirmed;

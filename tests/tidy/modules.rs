@@ -6,7 +6,7 @@ use syn::{Path, UseTree};
 
 /// The folders of `crates/node/src`, lowest first. A folder may use those before it.
 const NODE: &[&str] =
-    &["config", "auth", "observe", "environment", "cluster", "data", "leader", "rpc", "node"];
+    &["config", "auth", "observe", "net", "environment", "cluster", "data", "leader", "rpc", "node"];
 
 /// Finds imports against the order of the folders.
 pub fn node_folders_are_in_order(source: &Source) -> Vec<Violation> {

@@ -9,6 +9,7 @@ mod config;
 mod data;
 mod environment;
 mod leader;
+mod net;
 mod node;
 mod observe;
 mod rpc;

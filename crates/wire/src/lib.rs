@@ -50,7 +50,5 @@ pub use status::{
     status_of, status_with_leader, with_retry_after,
 };
 pub use tcp::TcpNet;
-pub use tls::{
-    CertifiedNames, ClientFiles, ClientTls, KeyFiles, ServerFiles, ServerTls, TlsError, TlsListen, TlsNet,
-};
+pub use tls::{CertifiedNames, ClientFiles, ClientTls, KeyFiles, ServerFiles, ServerTls, TlsError, TlsNet};
 pub use view::{MessageError, MessageView};

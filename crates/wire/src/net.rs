@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -198,24 +198,33 @@ impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 pub struct Connection {
     io: Pin<Box<dyn Io>>,
     info: ConnectionInfo,
-    /// Dropped with it.
-    held: Option<Box<dyn Send>>,
 }
 
-/// Who connected: found among the extensions of each request.
+/// The client of a connection. Each request has it among its extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionInfo {
-    /// The other end.
+    /// The client's address.
     pub remote: SocketAddr,
-    /// Whom its certificate names, if it showed one that was verified.
+    /// The names in the client's certificate, if it presented a valid one.
     pub certified: Option<Arc<CertifiedNames>>,
+}
+
+impl ConnectionInfo {
+    /// The address by which limits tell clients apart. For IPv6 it is the /64 prefix, because one host can use all addresses in it.
+    #[must_use]
+    pub fn source(&self) -> IpAddr {
+        match self.remote.ip().to_canonical() {
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            address @ IpAddr::V4(_) => address,
+        }
+    }
 }
 
 impl Connection {
     /// Wraps a connection from `remote`.
     pub fn new(io: impl AsyncRead + AsyncWrite + Send + 'static, remote: SocketAddr) -> Self {
         let info = ConnectionInfo { remote, certified: None };
-        Self { io: Box::pin(io), info, held: None }
+        Self { io: Box::pin(io), info }
     }
 
     /// With the names of a certificate that was verified.
@@ -225,18 +234,10 @@ impl Connection {
         self
     }
 
-    pub(crate) fn remote(&self) -> SocketAddr {
-        self.info.remote
-    }
-
-    /// The same connection, which keeps `guard` until it is dropped: so that somebody may count what is open.
+    /// The client of this connection.
     #[must_use]
-    pub fn holding(self, guard: impl Send + 'static) -> Self {
-        let held: Box<dyn Send> = match self.held {
-            Some(former) => Box::new((former, guard)),
-            None => Box::new(guard),
-        };
-        Self { held: Some(held), ..self }
+    pub fn info(&self) -> &ConnectionInfo {
+        &self.info
     }
 }
 

@@ -16,8 +16,12 @@ pub const LEADER_KEY: &str = "quorate-leader";
 /// Metadata key of how long to wait before the same would be taken, in milliseconds.
 pub const RETRY_AFTER_KEY: &str = "quorate-retry-after-ms";
 
-/// What a node means that knows no such method, and says nothing.
+/// The text for `UNIMPLEMENTED`, which tonic sends without one.
 const UNKNOWN_CALL: &str = "the node does not know this call: it runs an older program; upgrade it";
+
+/// Longer texts are cut, since they may quote a client's input. Percent-encoded, a text then fits the 8 KiB of metadata that gRPC
+/// clients accept by default.
+const TEXT_BYTES_MAX: usize = 2 << 10;
 
 /// The gRPC code of a reason.
 #[must_use]
@@ -99,7 +103,8 @@ pub fn with_retry_after(mut status: Status, wait: Duration) -> Status {
 /// The status that says this refusal and names the node to try next, by its client address.
 #[must_use]
 pub fn status_with_leader(refusal: &Refusal, leader: Option<&str>) -> Status {
-    let mut status = Status::new(code_of(refusal.reason), refusal.message.clone());
+    let text = &refusal.message[..refusal.message.floor_char_boundary(TEXT_BYTES_MAX)];
+    let mut status = Status::new(code_of(refusal.reason), text);
     let metadata = status.metadata_mut();
     metadata.insert(REASON_KEY, MetadataValue::from_static(refusal.reason.code()));
     if let Some(leader) = leader.and_then(|l| MetadataValue::try_from(l).ok()) {

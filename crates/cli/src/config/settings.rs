@@ -104,6 +104,7 @@ impl Settings {
         set(&mut config.node_bytes_max, size("node_bytes_max", limits.node_bytes_max)?);
         set(&mut config.disk_free_bytes_min, limits.disk_free_bytes_min);
         set(&mut config.memory_bytes_max, limits.memory_bytes_max);
+        set(&mut config.unread_bytes_max, size("unread_bytes_max", limits.unread_bytes_max)?);
         set(&mut config.connections_max, size("connections_max", limits.connections_max)?);
         set(&mut config.compaction_bytes_min, limits.compaction_bytes_min);
         let raft = &mut config.consensus;
@@ -161,6 +162,7 @@ impl Settings {
                 node_bytes_max: Some(config.node_bytes_max as u64),
                 disk_free_bytes_min: Some(config.disk_free_bytes_min),
                 memory_bytes_max: Some(config.memory_bytes_max),
+                unread_bytes_max: Some(config.unread_bytes_max as u64),
                 connections_max: Some(config.connections_max as u64),
                 compaction_bytes_min: Some(config.compaction_bytes_min),
             },

@@ -186,7 +186,10 @@ section! {
         /// the machine has.
         #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_BYTES_MAX")]
         memory_bytes_max: u64,
-        /// Connections of clients beyond so many are closed at once.
+        /// Bytes that all client connections may hold in buffers.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_UNREAD_BYTES_MAX")]
+        unread_bytes_max: u64,
+        /// Client connections that the node serves at a time.
         #[arg(long, value_name = "COUNT", env = "QUORATE_CONNECTIONS_MAX")]
         connections_max: u64,
         /// A leader compacts topics by key when that frees so many bytes of the log.

@@ -1,8 +1,9 @@
-//! Who asks, and what they may.
+//! The caller of a method, and the checks of its permissions.
 
 use super::access::Access;
 use futures::future::BoxFuture;
 use quorate_types::{Permission, Reason, Refusal};
+use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::fmt;
 use std::net::SocketAddr;
@@ -27,45 +28,53 @@ pub(crate) enum Need<'a> {
 
 impl fmt::Display for Need<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ns = super::view::namespace_or_default;
-        match self {
+        let ns = |namespace| quoted(super::view::namespace_or_default(namespace));
+        match *self {
             Self::Of(permission, namespace, name) => {
-                write!(f, "{permission} for {name:?} in namespace {:?}", ns(namespace))
+                write!(f, "{permission} for {} in namespace {}", quoted(name), ns(namespace))
             }
             Self::Somewhere(permission, namespace) => {
-                write!(f, "{permission} in namespace {:?}", ns(namespace))
+                write!(f, "{permission} in namespace {}", ns(namespace))
             }
             Self::AnyOf(namespace, name) => {
-                write!(f, "any permission for {name:?} in namespace {:?}", ns(namespace))
+                write!(f, "any permission for {} in namespace {}", quoted(name), ns(namespace))
             }
-            Self::AnySomewhere(namespace) => write!(f, "any permission in namespace {:?}", ns(namespace)),
+            Self::AnySomewhere(namespace) => write!(f, "any permission in namespace {}", ns(namespace)),
             Self::Throughout(permission, namespace) => {
-                write!(f, "{permission} for all names (\"#\") in namespace {:?}", ns(namespace))
+                write!(f, "{permission} for all names (\"#\") in namespace {}", ns(namespace))
             }
             Self::Everywhere(permission) => write!(f, "{permission} for everything"),
         }
     }
 }
 
-/// How a user proved who they are.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// No valid name is longer. Permissions are checked before names are validated, so a name here may have megabytes.
+const NAME_BYTES_MAX: usize = 200;
+
+/// A name in quotes, escaped and cut to [`NAME_BYTES_MAX`] characters.
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.escape_debug().take(NAME_BYTES_MAX).collect::<String>())
+}
+
+/// How a user authenticated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Proof {
-    /// By the password with this hash.
+    /// With the password that has this hash.
     Password(quorate_machine::PasswordHash),
-    /// By a token that is over then, in seconds since 1970; with the roles in it, if it has any.
+    /// With a token. `until` is its expiry in seconds since 1970, and `roles` its claim of that name.
     Token { until: u64, roles: Option<Arc<[String]>> },
-    /// By a certificate.
+    /// With a client certificate.
     Certificate,
 }
 
-/// Who asks. Cheap to clone.
+/// The caller of a method. Cheap to clone.
 #[derive(Clone)]
 pub(crate) enum Caller {
-    /// Anybody, where nobody needs to say who they are.
-    Open,
-    /// A call that nobody has looked at. It may do nothing.
+    /// Has all permissions: another node, or any client while authentication is off.
+    Unrestricted,
+    /// Has no identity and no permissions.
     Nobody,
-    /// Somebody.
+    /// An authenticated user.
     Known(Arc<Known>),
 }
 
@@ -83,42 +92,42 @@ impl Caller {
     fn as_known(&self) -> Option<&Arc<Known>> {
         match self {
             Self::Known(known) => Some(known),
-            Self::Open | Self::Nobody => None,
+            Self::Unrestricted | Self::Nobody => None,
         }
     }
 
-    /// `None` where nobody needs to say who they are.
+    /// The user's name, if the caller is a user.
     pub(crate) fn user(&self) -> Option<&str> {
         self.as_known().map(|known| known.user.as_str())
     }
 
-    /// Whether it is this user, who proved it by the password. Whoever has a token may be meant to do less than its user.
+    /// Whether the caller logged in with the password of `user`. A token is not enough: it may carry fewer roles than its user has.
     pub(crate) fn has_password_of(&self, user: &str) -> bool {
         self.as_known().is_some_and(|known| known.user == user && matches!(known.proof, Proof::Password(_)))
     }
 
-    /// From where.
+    /// The client's address.
     pub(crate) fn remote(&self) -> Option<SocketAddr> {
         self.as_known().and_then(|known| known.remote)
     }
 
-    /// The roles, as they are now.
+    /// The caller's current roles.
     pub(crate) fn roles(&self) -> Vec<String> {
         let roles = |known: &Arc<Known>| known.access.roles_of(known).ok().map(|roles| roles.to_vec());
         self.as_known().and_then(roles).unwrap_or_default()
     }
 
     /// # Errors
-    /// `PERMISSION_DENIED` names what is needed; `UNAUTHENTICATED` when who asked is not known any more.
+    /// `PERMISSION_DENIED` names the missing permission. `UNAUTHENTICATED` if the credentials are no longer valid.
     pub(crate) fn check(&self, need: Need<'_>) -> Result<(), Refusal> {
         match self {
-            Self::Open => Ok(()),
+            Self::Unrestricted => Ok(()),
             Self::Nobody => Err(unauthenticated()),
             Self::Known(known) => known.access.check(known, need),
         }
     }
 
-    /// The same for a conversation that goes on, with a memory of what was permitted.
+    /// A caller for a stream, which caches the results of its checks.
     pub(crate) fn checked(&self) -> Checked {
         Checked { caller: self.clone(), revision: self.revision(), permitted: HashSet::new() }
     }
@@ -128,20 +137,20 @@ impl Caller {
     }
 }
 
-/// What was permitted to a caller is looked up once, until users or roles change.
+/// A caller whose permissions are cached until users or roles change.
 pub(crate) struct Checked {
     caller: Caller,
     revision: u64,
-    /// Looked into, never gone through.
+    /// Never iterated, so its order does not matter.
     permitted: HashSet<(Permission, String, String)>,
 }
 
-/// A client that names ever new topics must not fill the memory.
+/// Bounds the cache of a client that keeps naming new topics.
 const PERMITTED_MAX: usize = 1_024;
 
 impl Checked {
     /// # Errors
-    /// As [`Caller::check`].
+    /// As [`Caller::check`]; `INVALID_ARGUMENT` for a name that is too long to be valid.
     pub(crate) fn check(
         &mut self,
         permission: Permission,
@@ -151,13 +160,17 @@ impl Checked {
         let Caller::Known(known) = &self.caller else {
             return self.caller.check(Need::Of(permission, namespace, name));
         };
+        if namespace.len().max(name.len()) > NAME_BYTES_MAX {
+            let text = format!("a name in the request is longer than {NAME_BYTES_MAX} bytes");
+            return Err(Refusal::new(Reason::InvalidArgument, text));
+        }
         known.access.check_time(known)?;
         let revision = known.access.revision();
         if revision != self.revision || self.permitted.len() >= PERMITTED_MAX {
             self.permitted.clear();
             self.revision = revision;
         }
-        // Names are cloned for the look: only who authenticates pays for it, and once per request, not per message.
+        // The lookup clones the names once per request, not per message.
         let key = (permission, namespace.to_owned(), name.to_owned());
         if self.permitted.contains(&key) {
             return Ok(());
@@ -167,15 +180,19 @@ impl Checked {
         Ok(())
     }
 
-    /// Whether who asks is who they said at the beginning: a password may have changed since, or a token be over.
+    /// Checks that the credentials are still valid: the password may have changed, or the token may have expired.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED` if not.
+    /// `UNAUTHENTICATED` if they are not.
     pub(crate) fn check_known(&self) -> Result<(), Refusal> {
-        self.caller.as_known().map_or(Ok(()), |known| known.access.roles_of(known).map(drop))
+        match &self.caller {
+            Caller::Unrestricted => Ok(()),
+            Caller::Nobody => Err(unauthenticated()),
+            Caller::Known(known) => known.access.roles_of(known).map(drop),
+        }
     }
 
-    /// Whether the caller may do anything in a namespace.
+    /// Checks that the caller has at least one permission in a namespace.
     ///
     /// # Errors
     /// As [`Caller::check`].
@@ -183,30 +200,30 @@ impl Checked {
         self.caller.check(Need::AnySomewhere(namespace))
     }
 
-    /// `None` where nobody needs to say who they are.
+    /// The user's name, if the caller is a user.
     pub(crate) fn user(&self) -> Option<&str> {
         self.caller.user()
     }
 
-    /// Whether nobody needs to say who they are.
-    pub(crate) fn is_open(&self) -> bool {
-        matches!(self.caller, Caller::Open)
+    /// Whether the caller has all permissions without being a user.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        matches!(self.caller, Caller::Unrestricted)
     }
 
-    /// Ends when users or roles have changed since the last check, or the proof of who asks is over: check again.
+    /// Completes when the caller must be checked again: users or roles have changed, or its token has expired.
     pub(crate) fn changed(&self) -> BoxFuture<'static, ()> {
         let (caller, revision) = (self.caller.clone(), self.revision);
         Box::pin(async move {
             match caller {
                 Caller::Known(known) => known.access.changed(&known, revision).await,
-                Caller::Open | Caller::Nobody => std::future::pending().await,
+                Caller::Unrestricted | Caller::Nobody => std::future::pending().await,
             }
         })
     }
 }
 
-/// Nobody knows who asks. The text does not say what was wrong.
+/// The refusal for all authentication failures. It does not reveal which check failed.
 pub(super) fn unauthenticated() -> Refusal {
-    let text = "say who you are, by user and password, by a token or by a certificate: what was given is missing, wrong or over";
+    let text = "the credentials are missing, wrong or expired: log in with a user and password, a token or a certificate";
     Refusal::new(Reason::Unauthenticated, text)
 }

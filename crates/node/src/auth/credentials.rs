@@ -1,12 +1,14 @@
-//! What is in the metadata `authorization`.
+//! Parses the metadata `authorization`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// Longer ones are not looked at.
+/// Longer values are invalid. gRPC clients commonly limit all metadata to this size.
 const BYTES_MAX: usize = 8 << 10;
+/// No user has a longer name.
+const USER_BYTES_MAX: usize = 254;
 
-/// Whom somebody claims to be, and what proves it.
+/// Credentials that have not been checked yet.
 #[derive(PartialEq, Eq)]
 pub(super) enum Credentials {
     Password { user: String, password: Vec<u8> },
@@ -14,7 +16,7 @@ pub(super) enum Credentials {
 }
 
 impl Credentials {
-    /// `None`: they are none of ours.
+    /// `None` if the value is malformed or uses another scheme.
     pub(super) fn parse(header: &[u8]) -> Option<Self> {
         if header.len() > BYTES_MAX {
             return None;
@@ -25,6 +27,9 @@ impl Credentials {
                 let decoded = STANDARD.decode(rest.trim()).ok()?;
                 let colon = decoded.iter().position(|byte| *byte == b':')?;
                 let (user, password) = decoded.split_at(colon);
+                if user.len() > USER_BYTES_MAX {
+                    return None;
+                }
                 let user = std::str::from_utf8(user).ok()?.to_owned();
                 Some(Self::Password { user, password: password.get(1..)?.to_vec() })
             }

@@ -1,34 +1,36 @@
-//! Finds out who asks, before any service sees the call.
+//! Identifies the caller before any service sees the call.
 
 use super::access::Access;
 use super::caller::Caller;
 use super::passed::PASSED;
-use quorate_wire::{ConnectionInfo, status_of};
+use quorate_wire::status_of;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::{BoxFuture, Context, Poll, Service, http};
 use tower::Layer;
 
-/// What anybody may ask who gets a connection: whether the node serves, and what its interface is. Neither is a secret, and
-/// whoever looks after processes has no credentials.
-const OPEN: [&str; 2] = ["/grpc.health.v1.Health/", "/grpc.reflection.v1.ServerReflection/"];
+/// Whether a method belongs to the health service. It is the only service that needs no credentials, because probes and load
+/// balancers have none.
+pub(crate) fn is_health_check(path: &str) -> bool {
+    path.starts_with("/grpc.health.v1.Health/")
+}
 
 /// Puts a [`Caller`] into the extensions of each call.
 #[derive(Clone)]
 pub(crate) struct AuthLayer {
-    /// `None`: nobody needs to say who they are.
+    /// `None` if authentication is off.
     access: Option<Access>,
-    /// Whether it is the port of the other nodes.
-    peers: bool,
+    is_peer_port: bool,
 }
 
 impl AuthLayer {
-    pub(crate) fn new(access: Option<Access>) -> Self {
-        Self { access, peers: false }
+    /// For the client port, where each call carries its credentials.
+    pub(crate) fn of_clients(access: Option<Access>) -> Self {
+        Self { access, is_peer_port: false }
     }
 
-    /// For the port of the other nodes: what one of them asks by itself it may, and what clients asked it is asked by these.
+    /// For the peer port, where the calling node names the caller in the header [`PASSED`].
     pub(crate) fn of_peers(access: Option<Access>) -> Self {
-        Self { access, peers: true }
+        Self { access, is_peer_port: true }
     }
 }
 
@@ -36,15 +38,14 @@ impl<S> Layer<S> for AuthLayer {
     type Service = Authenticated<S>;
 
     fn layer(&self, inner: S) -> Authenticated<S> {
-        Authenticated { access: self.access.clone(), peers: self.peers, inner }
+        Authenticated { layer: self.clone(), inner }
     }
 }
 
-/// A service behind it.
+/// A service behind an [`AuthLayer`].
 #[derive(Clone)]
 pub(crate) struct Authenticated<S> {
-    access: Option<Access>,
-    peers: bool,
+    layer: AuthLayer,
     inner: S,
 }
 
@@ -64,32 +65,40 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        let path = request.uri().path();
-        let Some(access) = self.access.clone().filter(|_| !OPEN.iter().any(|open| path.starts_with(open)))
-        else {
-            request.extensions_mut().insert(Caller::Open);
-            return Box::pin(self.inner.call(request));
-        };
-        if self.peers {
-            let passed = request.headers_mut().remove(PASSED);
-            let caller = passed.map_or(Caller::Open, |header| access.passed(header.as_bytes()));
-            request.extensions_mut().insert(caller);
-            return Box::pin(self.inner.call(request));
-        }
-        // The one that was ready serves this call; its copy gets ready for the next.
-        let ready = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, ready);
-        Box::pin(async move {
-            let authorization = request.headers_mut().remove(AUTHORIZATION);
-            let connection = request.extensions().get::<ConnectionInfo>().cloned();
-            let authorization = authorization.as_ref().map(|value| value.as_bytes());
-            match access.authenticate(authorization, connection.as_ref()).await {
-                Ok(caller) => {
-                    request.extensions_mut().insert(caller);
-                    inner.call(request).await
-                }
-                Err(refusal) => Ok(status_of(&refusal).into_http()),
+        let passed = request.headers_mut().remove(PASSED);
+        let caller = match &self.layer.access {
+            None => Caller::Unrestricted,
+            Some(access) if self.layer.is_peer_port => {
+                passed.map_or(Caller::Nobody, |header| access.passed(header.as_bytes()))
             }
-        })
+            Some(_) if is_health_check(request.uri().path()) => Caller::Nobody,
+            Some(access) => {
+                // The service that was polled ready serves this call. Its clone serves the next one.
+                let next = self.inner.clone();
+                let ready = std::mem::replace(&mut self.inner, next);
+                return Box::pin(authenticate_and_call(access.clone(), ready, request));
+            }
+        };
+        request.extensions_mut().insert(caller);
+        Box::pin(self.inner.call(request))
+    }
+}
+
+async fn authenticate_and_call<S, B>(
+    access: Access,
+    mut service: S,
+    mut request: http::Request<B>,
+) -> Result<S::Response, S::Error>
+where
+    S: Service<http::Request<B>, Response = http::Response<tonic::body::Body>>,
+{
+    let authenticated = access.authenticate(request.headers(), request.extensions());
+    match authenticated.await {
+        Ok(caller) => {
+            request.headers_mut().remove(AUTHORIZATION);
+            request.extensions_mut().insert(caller);
+            service.call(request).await
+        }
+        Err(refusal) => Ok(status_of(&refusal).into_http()),
     }
 }

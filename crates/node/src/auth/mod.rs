@@ -1,25 +1,31 @@
-//! Who asks, and whether they may.
+//! Authentication and authorization.
 //!
-//! One layer before all services of the port for clients finds out who asks ([`AuthLayer`]); one guard around each service, which
-//! names what each of its methods needs, decides whether they may (`crate::rpc::guards`). A method without an entry there does not
-//! compile. Users and roles are state of group 0, of which every node has a view in memory ([`Access`]).
+//! [`AuthLayer`] identifies the caller before any service sees a call. A guard around each service (`crate::rpc::guards`) then checks
+//! the permissions that the method needs; a method without a guard does not compile. Users and roles are stored in group 0, and each
+//! node keeps a copy in memory ([`Access`]).
 
 mod access;
+#[cfg(test)]
+mod access_tests;
 mod caller;
 mod credentials;
 #[cfg(test)]
 mod fuzz;
 mod layer;
+mod log_limit;
 mod passed;
 mod password;
+mod queues;
 mod token;
 mod verified;
 mod view;
 
 pub(crate) use access::Access;
 pub(crate) use caller::{Caller, Checked, Need};
-pub(crate) use layer::AuthLayer;
-pub(crate) use passed::PASSED;
+pub(crate) use layer::{AuthLayer, Authenticated, is_health_check};
+pub(crate) use log_limit::LogLimit;
+pub(crate) use passed::{AsNode, PASSED};
 pub(crate) use password::Passwords;
 pub use token::{TokenKeys, TokenKeysError};
+pub(crate) use verified::LastLogin;
 pub(crate) use view::{View, namespace_or_default};

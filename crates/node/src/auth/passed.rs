@@ -1,7 +1,7 @@
-//! Who asks, as the node at which a client asked tells the node that serves the call in its place.
+//! The caller's identity in a call from one node to another.
 //!
-//! Only nodes get to the peers' port: they prove by their certificates that they are some. So what a node says there is believed, as
-//! everything else that it says; that whoever asks exists still, and may do this, is looked up where it is done.
+//! With authentication on, the peer port requires mutual TLS, so only nodes can send this header and it is trusted. The node that
+//! serves the call still checks the caller's credentials and permissions against its own users and roles.
 
 use super::access::Access;
 use super::caller::{Caller, Known, Proof};
@@ -11,42 +11,54 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tonic::codegen::http::HeaderValue;
+use tonic::metadata::MetadataValue;
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
 
-/// The header with it.
+/// The name of the header. A call without it has no permissions.
 pub(crate) const PASSED: &str = "quorate-caller";
 
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The header's value in a call that a node makes on its own behalf.
+const NODE: &str = "node";
+
+/// Marks calls as made by the node itself, which has already checked its client's permissions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AsNode;
+
+impl Interceptor for AsNode {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request.metadata_mut().insert(PASSED, MetadataValue::from_static(NODE));
+        Ok(request)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
 struct Passed {
     user: String,
-    /// Of a token: when it is over, in seconds since 1970, and its roles.
-    until: Option<u64>,
-    roles: Option<Vec<String>>,
+    proof: Proof,
     remote: Option<SocketAddr>,
 }
 
 impl Caller {
-    /// For the header; `None` where nobody needs to say who they are.
+    /// The header's value for this caller. `None` unless the caller is a user.
     pub(crate) fn passed_on(&self) -> Option<HeaderValue> {
         let Self::Known(known) = self else { return None };
-        let (until, roles) = match &known.proof {
-            Proof::Token { until, roles } => (Some(*until), roles.as_ref().map(|roles| roles.to_vec())),
-            Proof::Password(_) | Proof::Certificate => (None, None),
-        };
-        let passed = Passed { user: known.user.clone(), until, roles, remote: known.remote };
-        HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&passed).ok()?)).ok()
+        let passed = Passed { user: known.user.clone(), proof: known.proof.clone(), remote: known.remote };
+        let mut header = HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&passed).ok()?)).ok()?;
+        header.set_sensitive(true);
+        Some(header)
     }
 }
 
 impl Access {
-    /// Who asks, by what another node says. It may do nothing if that is nothing of the kind.
+    /// The caller that another node names. [`Caller::Nobody`] if the header is malformed.
     pub(super) fn passed(&self, header: &[u8]) -> Caller {
+        if header == NODE.as_bytes() {
+            return Caller::Unrestricted;
+        }
         let decoded = STANDARD.decode(header).ok();
         let passed: Option<Passed> = decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let Some(Passed { user, until, roles, remote }) = passed else { return Caller::Nobody };
-        let proof = match until {
-            Some(until) => Proof::Token { until, roles: roles.map(Into::into) },
-            None => Proof::Certificate,
-        };
+        let Some(Passed { user, proof, remote }) = passed else { return Caller::Nobody };
         Caller::Known(Arc::new(Known { user, remote, proof, access: self.clone() }))
     }
 }

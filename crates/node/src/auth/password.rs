@@ -1,66 +1,58 @@
-//! Passwords: made into hashes, and compared with them. Never in the machine, which must not draw a salt.
+//! Hashes and checks passwords. This happens outside the state machine, which cannot draw a random salt.
 
+use super::queues::Queues;
 use argon2::password_hash::phc;
 use argon2::{Algorithm, Argon2, Params, PasswordHasher, PasswordVerifier, Version};
 use quorate_machine::PasswordHash;
 use quorate_types::{Entropy, Reason, Refusal};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
-/// What OWASP's Password Storage Cheat Sheet asks for of argon2id: 19 MiB, two passes, one lane.
+/// The parameters for argon2id from OWASP's Password Storage Cheat Sheet: 19 MiB, two passes, one lane.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 const LANES: u32 = 1;
 
-/// Shorter ones are guessed.
+/// The minimum of NIST SP 800-63B §5.1.1.2.
 const BYTES_MIN: usize = 8;
-/// Longer ones are somebody's file.
+/// A longer password is probably the wrong file.
 const BYTES_MAX: usize = 1_024;
 
-/// Passwords that are worked on at a time, each on a core and with 19 MiB: whoever sends many must not take all of either.
-const AT_A_TIME: usize = 2;
-/// Callers that wait for their turn; further ones are told to come again.
-const WAITING_MAX: usize = 64;
+/// Hashes that are computed at a time. Each takes a core and 19 MiB.
+const CONCURRENT_HASHES_MAX: usize = 2;
 
-/// Makes hashes and compares with them, a few at a time. Clone handle.
+/// Computes password hashes, a few at a time. Source addresses take turns, so one cannot lock out the others. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Passwords(Arc<Inner>);
 
 struct Inner {
-    turns: Arc<Semaphore>,
-    waiting: AtomicUsize,
+    workers: Arc<Semaphore>,
+    sources: Queues<Option<IpAddr>>,
     entropy: Arc<dyn Entropy>,
 }
 
 impl Passwords {
-    /// `entropy`: for salts.
+    /// `entropy` provides the salts.
     pub(crate) fn new(entropy: Arc<dyn Entropy>) -> Self {
-        let turns = Arc::new(Semaphore::new(AT_A_TIME));
-        Self(Arc::new(Inner { turns, waiting: AtomicUsize::new(0), entropy }))
+        let workers = Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX));
+        Self(Arc::new(Inner { workers, sources: Queues::new(), entropy }))
     }
 
-    /// Whether it is the password of that hash. Without a hash it is not, and takes as long: nobody learns who is a user.
+    /// Waits until a hash may be computed for a client at `source`.
     ///
     /// # Errors
-    /// `OVERLOADED` when too many wait.
-    pub(super) async fn verify(
-        &self,
-        password: Vec<u8>,
-        hash: Option<PasswordHash>,
-    ) -> Result<bool, Refusal> {
-        let compare = move || {
-            let known = hash.is_some();
-            let hash = hash.map_or_else(nobody, |PasswordHash(hash)| hash);
-            known & is_of(&password, &hash)
-        };
-        self.in_turn(compare).await
+    /// `UNAVAILABLE` if the node is stopping.
+    pub(super) async fn worker(&self, source: Option<IpAddr>) -> Result<Worker, Refusal> {
+        let turn = self.0.sources.turn(source).await;
+        let permit = Arc::clone(&self.0.workers).acquire_owned().await.map_err(|_| stopping())?;
+        Ok(Worker { _turn: turn, _permit: permit })
     }
 
-    /// The hash of a new password, under a salt of its own.
+    /// Hashes a new password with a new salt. All new passwords share one turn.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for one that is too short or too long; `OVERLOADED` when too many wait.
+    /// `INVALID_ARGUMENT` if the password is too short or too long.
     pub(crate) async fn hash_of_new(&self, password: &str) -> Result<PasswordHash, Refusal> {
         if !(BYTES_MIN..=BYTES_MAX).contains(&password.len()) {
             let text =
@@ -70,43 +62,45 @@ impl Passwords {
         let [low, high] = [self.0.entropy.next_u64(), self.0.entropy.next_u64()].map(u128::from);
         let salt = (low | (high << 64)).to_le_bytes();
         let password = password.as_bytes().to_vec();
-        let hashed = self.in_turn(move || hash(&password, salt)).await?;
+        let hashed = self.worker(None).await?.run(move || hash(&password, salt)).await?;
         let failed = || Refusal::new(Reason::Unavailable, "the password was not hashed: try again");
         hashed.map(PasswordHash).ok_or_else(failed)
     }
+}
 
-    async fn in_turn<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Refusal> {
-        let _waiting = Waiting::begin(&self.0.waiting)?;
-        let stopping = || Refusal::new(Reason::Unavailable, "the node is stopping");
-        let turn = Arc::clone(&self.0.turns).acquire_owned().await.map_err(|_| stopping())?;
+/// The right to compute one hash.
+pub(super) struct Worker {
+    _turn: OwnedMutexGuard<()>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Worker {
+    /// Whether a password matches a hash. Without a hash the answer is no and takes as long, so that the time does not reveal which
+    /// users exist.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if the node is stopping.
+    pub(super) async fn verify(self, password: Vec<u8>, hash: Option<PasswordHash>) -> Result<bool, Refusal> {
+        let compare = move || {
+            let known = hash.is_some();
+            let hash = hash.map_or_else(dummy_hash, |PasswordHash(hash)| hash);
+            known & is_of(&password, &hash)
+        };
+        self.run(compare).await
+    }
+
+    async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
         let done = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            // The work continues if the caller disconnects, so the work holds the worker.
+            let _worker = self;
             work()
         });
         done.await.map_err(|_| stopping())
     }
 }
 
-struct Waiting<'a>(&'a AtomicUsize);
-
-impl<'a> Waiting<'a> {
-    fn begin(count: &'a AtomicUsize) -> Result<Self, Refusal> {
-        let waiting = Self(count);
-        if count.fetch_add(1, Ordering::Relaxed) >= WAITING_MAX {
-            let text = "too many passwords are being worked on: try again in a moment";
-            return Err(Refusal::new(Reason::Overloaded, text));
-        }
-        Ok(waiting)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
+fn stopping() -> Refusal {
+    Refusal::new(Reason::Unavailable, "the node is stopping")
 }
 
 fn argon2() -> Option<Argon2<'static>> {
@@ -125,8 +119,8 @@ pub(super) fn is_of(password: &[u8], hash: &str) -> bool {
     Argon2::default().verify_password(password, &hash).is_ok()
 }
 
-/// A hash of the same cost that is nobody's.
-fn nobody() -> String {
+/// A hash of the usual cost, for users that do not exist.
+fn dummy_hash() -> String {
     static HASH: OnceLock<String> = OnceLock::new();
     HASH.get_or_init(|| hash(b"nobody", [0; 16]).unwrap_or_default()).clone()
 }
@@ -138,7 +132,7 @@ pub(super) fn hash(password: &[u8], salt: [u8; 16]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::AtomicU64;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     struct Counting(AtomicU64);
 
@@ -158,8 +152,9 @@ mod tests {
         let hashed = passwords.hash_of_new("correct horse").await.unwrap();
         assert!(hashed.0.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{}", hashed.0);
         assert_ne!(passwords.hash_of_new("correct horse").await, Ok(hashed.clone()), "each has its own salt");
-        let is =
-            async |password: &str, hash: Option<PasswordHash>| passwords.verify(password.into(), hash).await;
+        let is = async |password: &str, hash: Option<PasswordHash>| {
+            passwords.worker(None).await?.verify(password.into(), hash).await
+        };
         assert_eq!(is("correct horse", Some(hashed.clone())).await, Ok(true));
         assert_eq!(is("correct horsf", Some(hashed)).await, Ok(false));
         assert_eq!(is("correct horse", None).await, Ok(false));
@@ -178,20 +173,5 @@ mod tests {
         };
         assert!(of(MEMORY_KIB, PASSES, LANES) && of(64, 1, 1));
         assert!(!of(MEMORY_KIB + 1, PASSES, LANES) && !of(64, PASSES + 1, 1) && !of(64, 1, LANES + 1));
-    }
-
-    #[tokio::test]
-    async fn who_comes_when_too_many_wait_is_told_to_come_again() {
-        let passwords = &passwords();
-        // With a new password as with one to check: both cost the same.
-        let all = futures::future::join_all((0..=WAITING_MAX).map(|number| async move {
-            match number % 2 {
-                0 => passwords.verify(Vec::new(), None).await.err(),
-                _ => passwords.hash_of_new("correct horse").await.err(),
-            }
-        }));
-        let refused: Vec<Reason> = all.await.into_iter().flatten().map(|refusal| refusal.reason).collect();
-        assert_eq!(refused, [Reason::Overloaded]);
-        assert_eq!(passwords.verify(Vec::new(), None).await, Ok(false), "and can come again");
     }
 }

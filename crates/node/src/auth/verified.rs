@@ -1,61 +1,90 @@
-//! Credentials that were found good a moment ago: checking a password is made to be slow.
+//! A cache of valid credentials, because checking a password is slow by design.
 
 use super::caller::Proof;
 use quorate_types::Entropy;
 use ring::hmac;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// So long they are not checked again. A changed password, a deleted user and a token that is over count at once, whatever is here.
-const KEPT: Duration = Duration::from_secs(60);
-/// Of so many callers; beyond them, those that are over make room, and if there are none, all do.
-const KEPT_MAX: usize = 10_000;
+/// A client that has logged in keeps working during a flood of wrong passwords. A changed password takes effect at once, because each
+/// call compares the entry with the user's current hash.
+const PASSWORD_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+/// A token stays valid for this long after its signing key was removed.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(60);
+/// As many as a node has connections by default.
+const ENTRIES_MAX: usize = 10_000;
 
-/// By a keyed hash: whoever reads this memory later does not find what opens the door.
+/// A keyed hash of credentials and of the address that sent them.
+pub(super) type Fingerprint = [u8; 32];
+
+/// The valid credentials that a node has seen recently.
+///
+/// An entry counts only for the address that created it, so an attacker elsewhere cannot use the cache to test passwords quickly.
 pub(super) struct Verified {
     key: hmac::Key,
-    known: Mutex<BTreeMap<[u8; 32], Entry>>,
+    entries: Mutex<BTreeMap<Fingerprint, Entry>>,
+}
+
+/// The credentials that a connection used last, if they were valid. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct LastLogin(Arc<Mutex<Option<Fingerprint>>>);
+
+impl LastLogin {
+    pub(super) fn get(&self) -> Option<Fingerprint> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set(&self, fingerprint: Fingerprint) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(fingerprint);
+    }
 }
 
 struct Entry {
     user: String,
     proof: Proof,
-    until: Instant,
+    expires: Instant,
 }
 
 impl Verified {
     pub(super) fn new(entropy: &dyn Entropy) -> Self {
         let key: Vec<u8> = (0..4).flat_map(|_| entropy.next_u64().to_le_bytes()).collect();
-        Self { key: hmac::Key::new(hmac::HMAC_SHA256, &key), known: Mutex::default() }
+        Self { key: hmac::Key::new(hmac::HMAC_SHA256, &key), entries: Mutex::default() }
     }
 
-    fn hash(&self, credentials: &[u8]) -> Option<[u8; 32]> {
-        hmac::sign(&self.key, credentials).as_ref().try_into().ok()
+    pub(super) fn fingerprint(&self, credentials: &[u8], source: Option<IpAddr>) -> Option<Fingerprint> {
+        let mut hash = hmac::Context::with_key(&self.key);
+        hash.update(&match source {
+            Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
+            Some(IpAddr::V6(address)) => address.octets(),
+            None => [0; 16],
+        });
+        hash.update(credentials);
+        hash.sign().as_ref().try_into().ok()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], Entry>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<Fingerprint, Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn get(&self, credentials: &[u8]) -> Option<(String, Proof)> {
-        let hash = self.hash(credentials)?;
-        let known = self.lock();
-        let entry = known.get(&hash).filter(|entry| entry.until > Instant::now())?;
+    pub(super) fn get(&self, fingerprint: &Fingerprint) -> Option<(String, Proof)> {
+        let entries = self.entries();
+        let entry = entries.get(fingerprint).filter(|entry| entry.expires > Instant::now())?;
         Some((entry.user.clone(), entry.proof.clone()))
     }
 
-    pub(super) fn put(&self, credentials: &[u8], user: &str, proof: &Proof) {
-        let Some(hash) = self.hash(credentials) else { return };
-        let now = Instant::now();
-        let mut known = self.lock();
-        if known.len() >= KEPT_MAX {
-            known.retain(|_, entry| entry.until > now);
+    /// Adds an entry. A full cache drops the entry that expires first.
+    pub(super) fn put(&self, fingerprint: Fingerprint, user: &str, proof: &Proof) {
+        let lifetime = if matches!(proof, Proof::Password(_)) { PASSWORD_LIFETIME } else { TOKEN_LIFETIME };
+        let entry = Entry { user: user.to_owned(), proof: proof.clone(), expires: Instant::now() + lifetime };
+        let mut entries = self.entries();
+        if entries.len() >= ENTRIES_MAX
+            && let Some(first) = entries.iter().min_by_key(|(_, entry)| entry.expires).map(|(hash, _)| *hash)
+        {
+            entries.remove(&first);
         }
-        if known.len() >= KEPT_MAX {
-            known.clear();
-        }
-        known.insert(hash, Entry { user: user.to_owned(), proof: proof.clone(), until: now + KEPT });
+        entries.insert(fingerprint, entry);
     }
 }

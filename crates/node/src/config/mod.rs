@@ -49,13 +49,15 @@ pub struct Config {
     pub connection_bytes_max: usize,
     /// Bytes of operations that this node may have unanswered, over all connections. Default 256 MiB.
     pub node_bytes_max: usize,
-    /// Below so many free bytes on the data disk publishes are refused (`DISK_LOW`). Default 1 GiB.
+    /// Publishes are refused (`DISK_LOW`) while the data disk has fewer free bytes than this. Default 1 GiB.
     pub disk_free_bytes_min: u64,
     /// When the process uses more memory publishes are refused (`MEMORY_HIGH`). Default 0: four fifths of what its control group
     /// or the machine has.
     pub memory_bytes_max: u64,
-    /// Connections of clients beyond so many are closed as soon as they are taken. Default 10,000. It may be fewer:
-    /// [`crate::Environment::port_connections_max`].
+    /// Bytes in the buffers of all client connections: requests that are not decoded yet, and responses that are not sent yet. Above
+    /// it, the node closes connections of the user that holds the most. Default 512 MiB.
+    pub unread_bytes_max: usize,
+    /// Client connections that have authenticated. Default 10,000. [`crate::Environment::port_connections_max`] may lower it.
     pub connections_max: usize,
     /// A leader compacts topics by key when that frees so many bytes of the log. Default 1 MiB: less is not worth an entry.
     pub compaction_bytes_min: u64,
@@ -137,6 +139,16 @@ pub enum ConfigError {
         /// Which one is not.
         missing: &'static str,
     },
+    /// Authentication is on, but the peer port would accept anyone as a node.
+    #[error(
+        "auth.enabled needs mutual TLS on the peer port, also on loopback, because that port gives full access without a password: set tls.peer_cert, tls.peer_key and tls.peer_ca (`quorate dev --auth` creates certificates for trying it out)"
+    )]
+    AuthWithoutPeerTls,
+    /// Every user's certificate would be accepted as a node's.
+    #[error(
+        "tls.client_ca and tls.peer_ca are the same, so any user's certificate would give full access on the peer port: use two authorities, or list the nodes' names in tls.peer_names"
+    )]
+    SharedAuthority,
     /// A duration or size that cannot work.
     #[error("{what} is {value}; it must be {rule}")]
     OutOfRange {
@@ -172,6 +184,7 @@ impl Default for Config {
             node_bytes_max: 256 << 20,
             disk_free_bytes_min: 1 << 30,
             memory_bytes_max: 0,
+            unread_bytes_max: 512 << 20,
             connections_max: 10_000,
             compaction_bytes_min: 1 << 20,
             compaction_interval: Duration::from_secs(30),
@@ -211,6 +224,12 @@ impl Config {
         }
         self.tls.validate()?;
         self.auth.validate()?;
+        if self.auth.enabled && self.tls.peer().is_none() {
+            return Err(ConfigError::AuthWithoutPeerTls);
+        }
+        if self.auth.enabled && self.tls.client_ca == self.tls.peer_ca && self.tls.peer_names.is_empty() {
+            return Err(ConfigError::SharedAuthority);
+        }
         if self.zone.len() > ZONE_BYTES_MAX {
             return Err(ConfigError::OutOfRange {
                 what: "zone",
@@ -254,6 +273,20 @@ mod tests {
     #[test]
     fn defaults_are_valid() {
         assert_eq!(Config::default().validate(), Ok(()));
+    }
+
+    #[test]
+    fn authentication_needs_mutual_tls_between_nodes_even_with_insecure() {
+        let mut config = Config { insecure: true, ..Config::default() };
+        config.auth.enabled = true;
+        assert_eq!(config.validate(), Err(ConfigError::AuthWithoutPeerTls));
+        let file = || Some("file".into());
+        (config.tls.peer_cert, config.tls.peer_key, config.tls.peer_ca) = (file(), file(), file());
+        assert_eq!(config.validate(), Ok(()));
+        (config.tls.client_cert, config.tls.client_key, config.tls.client_ca) = (file(), file(), file());
+        assert_eq!(config.validate(), Err(ConfigError::SharedAuthority));
+        config.tls.peer_names = vec!["*.quorate.internal".to_owned()];
+        assert_eq!(config.validate(), Ok(()));
     }
 
     #[test]

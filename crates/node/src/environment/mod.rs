@@ -19,8 +19,7 @@ pub struct Environment {
     pub store: Arc<dyn OpenStore>,
     /// Binds addresses.
     pub listen: Arc<dyn Listen>,
-    /// So many connections each port takes at most; further ones are closed at once. Connections are open files, of which the disk
-    /// needs some.
+    /// The most connections that each port keeps open. Connections are open files, and the log needs some of those.
     pub port_connections_max: usize,
     /// Secures the port for clients; `None`: plain text.
     pub client_tls: Option<ServerTls>,

@@ -75,22 +75,11 @@ impl Environment {
                 (Some(ServerTls::new(server)?), Arc::new(TlsNet::new(ClientTls::new(client)?)))
             }
         };
-        let files = files::raise_limit();
-        let port_connections_max = files::port_connections_max(files);
-        if port_connections_max < config.connections_max {
-            let asked = config.connections_max;
-            tracing::warn!(
-                files,
-                asked,
-                connections_max = port_connections_max,
-                "too few files may be open: fewer clients are taken"
-            );
-        }
         Ok(Self {
             disk: Arc::new(OsDisk::open(data_dir)?),
             store: SledStore::at(data_dir.join(STORE)),
             listen: Arc::new(TcpNet),
-            port_connections_max,
+            port_connections_max: files::port_connections_max(files::raise_limit()),
             client_tls,
             peer_tls,
             token_keys,

@@ -1,67 +1,60 @@
-//! The ports of a node. Whoever connects is counted, and bounded, before anything is read from the connection.
+//! Binds the ports of a node.
 
 use super::StartError;
 use crate::config::Config;
 use crate::environment::Environment;
+use crate::net::{Admissions, Port, PortLimits};
 use crate::observe::metrics::{Connections, DataMetrics};
-use futures::future::BoxFuture;
-use quorate_wire::{Bound, Listen, ServerTls, TlsListen};
-use std::io;
-use std::sync::Arc;
+use quorate_wire::Bound;
 
 /// The ports that a node has bound.
 pub(super) struct Listeners {
-    pub(super) client: Bound,
-    pub(super) peer: Bound,
-    pub(super) http: Option<Bound>,
+    pub(super) client: Port,
+    pub(super) peer: Port,
+    pub(super) http: Option<Port>,
 }
 
-/// Binds all of them.
+/// Binds all ports of the configuration.
 pub(super) async fn bind(
     config: &Config,
     environment: &Environment,
     metrics: &DataMetrics,
 ) -> Result<Listeners, StartError> {
-    let port = |connections: &Connections, max: usize, tls: Option<&ServerTls>| -> Arc<dyn Listen> {
-        let (inner, connections) = (Arc::clone(&environment.listen), connections.clone());
-        let counted: Arc<dyn Listen> = Arc::new(CountedListen { inner, connections, max });
-        match tls {
-            Some(tls) => Arc::new(TlsListen::new(counted, tls.clone())),
-            None => counted,
-        }
+    let limits = PortLimits::new(environment.port_connections_max);
+    let client_limits = PortLimits {
+        established_max: limits.established_max.min(config.connections_max),
+        bytes_max: config.unread_bytes_max,
+        ..limits
     };
-    let most = environment.port_connections_max;
-    let clients_max = config.connections_max.min(most);
-    let clients = port(&metrics.client_connections, clients_max, environment.client_tls.as_ref());
-    let peers = port(&metrics.peer_connections, most, environment.peer_tls.as_ref());
-    let http = port(&Connections::default(), most, None);
-    Ok(Listeners {
-        client: open(&*clients, "clients", &config.listen.client).await?,
-        peer: open(&*peers, "peers", &config.listen.peer).await?,
-        http: match &config.listen.http {
-            Some(address) => Some(open(&*http, "HTTP", address).await?),
-            None => None,
-        },
-    })
-}
-
-async fn open(port: &dyn Listen, what: &'static str, address: &str) -> Result<Bound, StartError> {
-    let refused = |source| StartError::Bind { address: address.to_owned(), what, source };
-    port.bind(address).await.map_err(refused)
-}
-
-/// Takes connections of another network, and counts them: those in the middle of a handshake are open files as well.
-struct CountedListen {
-    inner: Arc<dyn Listen>,
-    connections: Connections,
-    max: usize,
-}
-
-impl Listen for CountedListen {
-    fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Bound>> {
-        Box::pin(async move {
-            let bound = self.inner.bind(address).await?;
-            Ok(self.connections.counted(bound, self.max))
-        })
+    if client_limits.established_max < config.connections_max {
+        tracing::warn!(
+            configured = config.connections_max,
+            effective = client_limits.established_max,
+            "the limit of open files lowers connections_max"
+        );
     }
+    let client = Port {
+        bound: open(environment, "clients", &config.listen.client).await?,
+        tls: environment.client_tls.clone(),
+        admissions: Admissions::new(client_limits, metrics.client_connections.clone()),
+    };
+    let peer = Port {
+        bound: open(environment, "peers", &config.listen.peer).await?,
+        tls: environment.peer_tls.clone(),
+        admissions: Admissions::new(limits, metrics.peer_connections.clone()),
+    };
+    let http = match &config.listen.http {
+        Some(address) => Some(Port {
+            bound: open(environment, "HTTP", address).await?,
+            tls: None,
+            admissions: Admissions::new(limits, Connections::default()),
+        }),
+        None => None,
+    };
+    Ok(Listeners { client, peer, http })
+}
+
+async fn open(environment: &Environment, what: &'static str, address: &str) -> Result<Bound, StartError> {
+    let failed = |source| StartError::Bind { address: address.to_owned(), what, source };
+    environment.listen.bind(address).await.map_err(failed)
 }

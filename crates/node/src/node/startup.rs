@@ -50,9 +50,9 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     let metrics = Arc::new(Metrics::new(certificates(&environment)));
     let listeners = bind(&config, &environment, &metrics.data).await?;
     let addresses = Addresses {
-        client: listeners.client.address,
-        peer: listeners.peer.address,
-        http: listeners.http.as_ref().map(|b| b.address),
+        client: listeners.client.bound.address,
+        peer: listeners.peer.bound.address,
+        http: listeners.http.as_ref().map(|port| port.bound.address),
     };
     let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
     let me = describe(&config, &identity, &addresses);
@@ -82,7 +82,7 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     Ok(Node { addresses, serving, storage, failure, stop, tasks })
 }
 
-/// Finds out who the clients are, if they must say so.
+/// `None` if authentication is off.
 fn access(config: &Config, environment: &Environment) -> Option<Access> {
     let access = || {
         Access::new(
@@ -154,8 +154,8 @@ impl Startup {
             serve_peers(listeners.peer, self.peers.clone(), raft, self.clients.clone(), access, stop());
         let clients = serve_clients(listeners.client, self.clients.clone(), self.access.clone(), stop());
         let mut tasks = vec![tokio::spawn(peers), tokio::spawn(clients)];
-        if let Some(bound) = listeners.http {
-            tasks.push(tokio::spawn(http::serve(bound, self.pages.clone(), stop())));
+        if let Some(port) = listeners.http {
+            tasks.push(tokio::spawn(http::serve(port, self.pages.clone(), stop())));
         }
         tasks
     }

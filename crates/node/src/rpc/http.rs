@@ -1,5 +1,6 @@
 //! `/metrics`, `/healthz`, `/startupz`, `/readyz`.
 
+use crate::net::Port;
 use crate::observe::metrics::Metrics;
 use crate::observe::stats::SHOWN_MAX;
 use crate::rpc::node_status::NodeStatus;
@@ -8,13 +9,22 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use futures::StreamExt;
-use futures::stream::BoxStream;
-use quorate_wire::{Bound, Connection};
-use std::io;
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use bytes::Bytes;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+/// The size of a request's head. This is the least that hyper allows.
+const REQUEST_BYTES_MAX: usize = 8 << 10;
+
+/// A page of metrics that is still being sent is used for other requests for this long. Otherwise each client that reads slowly would
+/// hold its own page, which can have megabytes.
+const SHARE_METRICS_FOR: Duration = Duration::from_secs(1);
 
 /// What the pages show.
 #[derive(Clone)]
@@ -26,30 +36,56 @@ pub(crate) struct Pages {
     pub(crate) returning: bool,
 }
 
-/// Serves until stopped.
-pub(crate) async fn serve(bound: Bound, pages: Pages, stop: CancellationToken) {
+/// Serves until stopped. Each connection serves one request. It stays anonymous, so the port closes it after 10 s at the latest.
+pub(crate) async fn serve(port: Port, pages: Pages, stop: CancellationToken) {
+    let latest = Arc::new(Mutex::new(LatestMetrics { text: Weak::new(), rendered: Instant::now() }));
     let router = Router::new()
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(move |State(pages): State<Pages>| metrics(pages, latest)))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/startupz", get(started))
         .route("/readyz", get(ready))
         .with_state(pages);
-    let listener = Incoming { address: bound.address, incoming: bound.incoming };
-    let served = axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned());
-    if let Err(error) = served.await {
-        tracing::error!(%error, "the HTTP pages are not served any more");
+    port.serve(stop, move |connection, _| async move {
+        let served = http1::Builder::new()
+            .keep_alive(false)
+            .max_buf_size(REQUEST_BYTES_MAX)
+            .serve_connection(TokioIo::new(connection), TowerToHyperService::new(router));
+        if let Err(error) = served.await {
+            tracing::debug!(%error, "an HTTP connection failed");
+        }
+    })
+    .await;
+}
+
+/// The most recent page of metrics, as long as a response holds it.
+struct LatestMetrics {
+    text: Weak<String>,
+    rendered: Instant,
+}
+
+struct SharedText(Arc<String>);
+
+impl AsRef<[u8]> for SharedText {
+    fn as_ref(&self) -> &[u8] {
+        self.0.as_bytes()
     }
 }
 
-async fn metrics(State(pages): State<Pages>) -> Response {
-    let figures = pages.status.get().map(|status| status.stats(SHOWN_MAX));
-    match pages.metrics.render(figures) {
-        Ok(text) => {
-            let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-            ([(header::CONTENT_TYPE, kind)], text).into_response()
-        }
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-    }
+async fn metrics(pages: Pages, latest: Arc<Mutex<LatestMetrics>>) -> Response {
+    let mut latest = latest.lock().await;
+    let text = match latest.text.upgrade().filter(|_| latest.rendered.elapsed() < SHARE_METRICS_FOR) {
+        Some(text) => text,
+        None => match pages.metrics.render(pages.status.get().map(|status| status.stats(SHOWN_MAX))) {
+            Ok(text) => {
+                let text = Arc::new(text);
+                *latest = LatestMetrics { text: Arc::downgrade(&text), rendered: Instant::now() };
+                text
+            }
+            Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        },
+    };
+    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    ([(header::CONTENT_TYPE, kind)], Bytes::from_owner(SharedText(text))).into_response()
 }
 
 /// 200 when what this node has on its disk is recovered, else 503 and what is not. It waits for nobody else: a cluster that
@@ -76,32 +112,6 @@ fn answer(good: &str, missing: Option<String>) -> Response {
     match missing {
         None => format!("{good}\n").into_response(),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
-    }
-}
-
-/// The seam's connections, as axum takes them.
-struct Incoming {
-    address: SocketAddr,
-    incoming: BoxStream<'static, io::Result<Connection>>,
-}
-
-impl axum::serve::Listener for Incoming {
-    type Io = Connection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
-        loop {
-            match self.incoming.next().await {
-                Some(Ok(connection)) => return (connection, self.address),
-                Some(Err(error)) => tracing::debug!(%error, "a connection was not taken"),
-                // Never ends by contract; if it does, nobody connects any more.
-                None => std::future::pending().await,
-            }
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.address)
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod deferred_service;
 mod fuzz;
 mod guards;
 pub(crate) mod http;
+mod http2;
 pub(crate) mod node_status;
 pub(crate) mod peers;
 pub(crate) mod proxy;
@@ -22,7 +23,7 @@ mod session;
 
 use crate::auth::{Caller, Checked};
 
-/// Who makes a call. The guard before the service has seen to it that somebody does.
+/// The caller of a request. A request without one has no permissions.
 fn caller<R>(request: &tonic::Request<R>) -> Checked {
     request.extensions().get::<Caller>().unwrap_or(&Caller::NOBODY).checked()
 }

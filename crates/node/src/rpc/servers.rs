@@ -4,9 +4,11 @@ use crate::auth::{Access, AuthLayer, Passwords};
 use crate::config::Config;
 use crate::data::gateway::Gateway;
 use crate::data::inboxes::Inboxes;
+use crate::net::{Admission, Port};
 use crate::rpc::cluster::drain::Drain;
 use crate::rpc::deferred_service::DeferredService;
 use crate::rpc::guards::{AnyBackup, AnyConsumer, AnyPublisher, AnyReader, AnyRequests, Guarded};
+use crate::rpc::http2::ClientServer;
 use crate::rpc::node_status::NodeStatus;
 use crate::rpc::proxy::{Proxied, Proxy};
 use crate::rpc::{
@@ -28,16 +30,23 @@ use quorate_wire::v1::{
     reader_server::ReaderServer,
     requests_server::RequestsServer,
 };
-use quorate_wire::{Bound, CLIENT_BYTES_MAX, PEER_BYTES_MAX, ServerOptions, server};
+use quorate_wire::{CLIENT_BYTES_MAX, Connection, PEER_BYTES_MAX, ServerOptions, server};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 use tokio::time::{sleep, sleep_until};
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
 
 /// How often the health service is brought up to date.
 const HEALTH_EVERY: Duration = Duration::from_millis(500);
+
+/// A request to the health or reflection service holds only the name of a service, symbol or file.
+const NAME_REQUEST_BYTES_MAX: usize = 1 << 10;
 
 /// Raft's service, once there is a registry.
 pub(crate) type DeferredRaft = DeferredService<RaftServer<RaftService>>;
@@ -112,9 +121,9 @@ pub(crate) struct ClientParts {
     pub(crate) proxy: Arc<Proxy>,
 }
 
-/// Serves peers until stopped. What clients ask of another node, and this one can serve, comes here too, as it came there.
+/// Serves other nodes until stopped. This includes client calls that another node passes on.
 pub(crate) async fn serve_peers(
-    bound: Bound,
+    port: Port,
     peers: PeersService,
     raft: DeferredRaft,
     clients: ClientServices,
@@ -134,24 +143,30 @@ pub(crate) async fn serve_peers(
         .add_service(clients.admin)
         .add_service(clients.backup)
         .add_service(clients.cluster);
-    let served = router.serve_with_incoming_shutdown(bound.incoming, stop.cancelled_owned()).await;
-    if let Err(error) = served {
-        tracing::error!(%error, "peers are not served any more");
+    let (sender, connections) = mpsc::channel::<Result<Connection, Infallible>>(1);
+    // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without it. All nodes count as
+    // one owner, so that none is evicted for another.
+    let accept = port.serve(stop.clone(), move |connection, admission: Arc<Admission>| async move {
+        if admission.establish(Some("nodes")).is_ok() {
+            drop(sender.send(Ok(connection)).await);
+        }
+    });
+    let serve = router.serve_with_incoming_shutdown(ReceiverStream::new(connections), stop.cancelled_owned());
+    if let ((), Err(error)) = futures::future::join(accept, serve).await {
+        tracing::error!(%error, "the peer port stopped serving");
     }
 }
 
 /// Serves clients until stopped.
 pub(crate) async fn serve_clients(
-    bound: Bound,
+    port: Port,
     services: ClientServices,
     access: Option<Access>,
     stop: CancellationToken,
 ) {
     let (reporter, health) = health_reporter();
     tokio::spawn(report_health(services.status.clone(), reporter, stop.clone()));
-    let mut router = server(&ServerOptions::default())
-        .layer(AuthLayer::new(access))
-        .add_service(health)
+    let mut routes = Routes::new(health.max_decoding_message_size(NAME_REQUEST_BYTES_MAX))
         .add_service(Proxied::new(services.publisher, services.proxy.clone()))
         .add_service(Proxied::new(services.consumer, services.proxy.clone()))
         .add_service(Proxied::new(services.reader, services.proxy.clone()))
@@ -165,13 +180,11 @@ pub(crate) async fn serve_clients(
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .build_v1();
     match reflection {
-        Ok(reflection) => router = router.add_service(reflection),
-        Err(error) => tracing::warn!(%error, "server reflection is not served"),
+        Ok(service) => routes = routes.add_service(service.max_decoding_message_size(NAME_REQUEST_BYTES_MAX)),
+        Err(error) => tracing::warn!(%error, "server reflection is not available"),
     }
-    let served = router.serve_with_incoming_shutdown(bound.incoming, stop.cancelled_owned()).await;
-    if let Err(error) = served {
-        tracing::error!(%error, "clients are not served any more");
-    }
+    let server = ClientServer::new(routes, access, stop.clone());
+    port.serve(stop, move |connection, admission| server.serve(connection, admission)).await;
 }
 
 /// Reports the same health as `/readyz` through the gRPC health service.

@@ -1,32 +1,21 @@
-//! A port that speaks TLS.
+//! The server's side of TLS.
 
 use super::files::{self, Contents, ServerFiles};
 use super::names::CertifiedNames;
 use super::plain;
 use super::reload::{Made, Reloaded};
 use super::{TlsError, protocols, provider};
-use crate::net::{Bound, Connection, Listen};
-use futures::StreamExt;
-use futures::future::BoxFuture;
+use crate::net::Connection;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// A handshake is two round trips and some arithmetic. Whoever takes longer keeps others from theirs.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
-
-/// So many handshakes are under way at a time; further connections wait in the system's queue. Each holds at most one message of
-/// 64 KiB: this is all the memory that one can take without a certificate.
-const HANDSHAKES_MAX: usize = 512;
-
-/// What a port shows, and whom it lets in. Cheap to clone.
+/// The certificate of a port, and the client certificates that it accepts. Cheap to clone.
 #[derive(Clone)]
 pub struct ServerTls {
     reloaded: Arc<Reloaded<ServerConfig>>,
@@ -45,14 +34,18 @@ impl ServerTls {
         Ok(Self { reloaded, names })
     }
 
-    /// When the certificate that is shown is over, in seconds since 1970.
+    /// When the port's certificate expires, in seconds since 1970.
     #[must_use]
     pub fn expiry(&self) -> Option<i64> {
         self.reloaded.expiry()
     }
 
-    async fn handshake(self, connection: Connection) -> io::Result<Connection> {
-        let remote = connection.remote();
+    /// Performs the handshake. The caller must limit its duration and the bytes that it reads.
+    ///
+    /// # Errors
+    /// If the client speaks plain text, the handshake fails, or the client's certificate has none of the required names.
+    pub async fn accept(self, connection: Connection) -> io::Result<Connection> {
+        let remote = connection.info().remote;
         let connection = plain::refuse(connection).await?;
         let stream = TlsAcceptor::from(self.reloaded.current()).accept(connection).await?;
         let names = certified(&stream);
@@ -101,51 +94,5 @@ fn make(of: &ServerFiles, contents: &Contents) -> Result<Made<ServerConfig>, Tls
 impl fmt::Debug for ServerTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServerTls").field("expiry", &self.expiry()).finish_non_exhaustive()
-    }
-}
-
-/// Takes connections of another network, and secures them.
-pub struct TlsListen {
-    inner: Arc<dyn Listen>,
-    tls: ServerTls,
-}
-
-impl TlsListen {
-    /// Over `inner`.
-    #[must_use]
-    pub fn new(inner: Arc<dyn Listen>, tls: ServerTls) -> Self {
-        Self { inner, tls }
-    }
-}
-
-impl Listen for TlsListen {
-    fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Bound>> {
-        Box::pin(async move {
-            let Bound { address, incoming } = self.inner.bind(address).await?;
-            let tls = self.tls.clone();
-            // Each in a task of its own: the arithmetic of one must not keep others waiting.
-            let secured = incoming
-                .map(move |connection| tokio::spawn(secure(tls.clone(), connection)))
-                .buffer_unordered(HANDSHAKES_MAX)
-                .filter_map(|secured| std::future::ready(secured.ok().flatten().map(Ok)));
-            Ok(Bound { address, incoming: secured.boxed() })
-        })
-    }
-}
-
-/// `None`: somebody who is not let in. That is nobody's failure but theirs.
-async fn secure(tls: ServerTls, connection: io::Result<Connection>) -> Option<Connection> {
-    let connection = connection.ok()?;
-    let remote = connection.remote();
-    match timeout(HANDSHAKE_WITHIN, tls.handshake(connection)).await {
-        Ok(Ok(connection)) => Some(connection),
-        Ok(Err(error)) => {
-            tracing::debug!(%remote, %error, "a connection was not secured");
-            None
-        }
-        Err(_) => {
-            tracing::debug!(%remote, "a connection was not secured in time");
-            None
-        }
     }
 }

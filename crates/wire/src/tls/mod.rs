@@ -1,4 +1,4 @@
-//! TLS on the seams [`crate::Listen`] and [`crate::Connect`]: what is served and called knows nothing of it.
+//! TLS for accepted connections ([`ServerTls`]) and for outgoing ones ([`TlsNet`]).
 //!
 //! Only rustls with ring is used, TLS 1.2 and 1.3. Certificates are files in PEM; when they change they are read again, without a
 //! restart, and count from the next connection on.
@@ -16,7 +16,7 @@ mod reload;
 pub use connect::{ClientTls, TlsNet};
 pub use error::TlsError;
 pub use files::{ClientFiles, KeyFiles, ServerFiles};
-pub use listen::{ServerTls, TlsListen};
+pub use listen::ServerTls;
 pub use names::CertifiedNames;
 
 use rustls::crypto::{CryptoProvider, ring};

@@ -156,32 +156,29 @@ impl DataMetrics {
         self.register_outside(to);
     }
 
-    /// What has to do with who is connected, and with the collector of traces.
+    /// Registers the metrics of connections and of the trace exporter.
     fn register_outside(&self, to: &mut Registry) {
         let m = self.clone();
-        to.register(
-            "quorate_client_connections",
-            "Connections of clients that are open",
-            m.client_connections.open,
-        );
+        to.register("quorate_client_connections", "Open client connections", m.client_connections.open);
         to.register(
             "quorate_client_connections_accepted",
-            "Connections of clients that were taken",
+            "Accepted client connections",
             m.client_connections.accepted,
         );
         to.register(
             "quorate_client_connections_refused",
-            "Connections of clients that were one too many",
+            "Times that a client was refused at the connection limit",
             m.client_connections.refused,
         );
         to.register(
-            "quorate_peer_connections",
-            "Connections of other nodes that are open",
-            m.peer_connections.open,
+            "quorate_client_connections_evicted",
+            "Client connections that were closed to make room for others",
+            m.client_connections.evicted,
         );
+        to.register("quorate_peer_connections", "Open connections from other nodes", m.peer_connections.open);
         to.register(
             "quorate_peer_connections_accepted",
-            "Connections of other nodes that were taken",
+            "Accepted connections from other nodes",
             m.peer_connections.accepted,
         );
         to.register(

@@ -1,5 +1,6 @@
 //! Queries about topics, subscriptions and producers: every shard is asked, and their responses are merged.
 
+use crate::auth::AsNode;
 use crate::data::gateway::ShardAt;
 use crate::rpc::admin::AdminService;
 use crate::rpc::admin::merge;
@@ -11,6 +12,7 @@ use quorate_machine::{Machine, Shard};
 use quorate_types::{GroupId, Reason, Refusal, TopicName};
 use quorate_wire::v1::admin_client::AdminClient;
 use quorate_wire::{self as wire, PEER_BYTES_MAX, refusal_of, v1};
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -28,7 +30,7 @@ impl AdminService {
             let (topics, more) = page(messages, |topic| &topic.name, &r.after, r.limit);
             Ok(v1::ListTopicsResponse { topics, more })
         };
-        let elsewhere = |mut admin: AdminClient<Channel>, shard| async move {
+        let elsewhere = |mut admin: NodeAdmin, shard| async move {
             admin.list_topics(v1::ListTopicsRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
@@ -51,7 +53,7 @@ impl AdminService {
             })?;
             Ok(topic_details(at.group, &view))
         };
-        let elsewhere = |mut admin: AdminClient<Channel>, shard| async move {
+        let elsewhere = |mut admin: NodeAdmin, shard| async move {
             admin.describe_topic(v1::DescribeTopicRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards_of_topic(&r.namespace, r.shard, &name).await?;
@@ -75,7 +77,7 @@ impl AdminService {
             let (subscriptions, more) = page(messages, |s| &s.name, &r.after, r.limit);
             Ok(v1::ListSubscriptionsResponse { subscriptions, more })
         };
-        let elsewhere = |mut admin: AdminClient<Channel>, shard| async move {
+        let elsewhere = |mut admin: NodeAdmin, shard| async move {
             admin.list_subscriptions(v1::ListSubscriptionsRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
@@ -101,7 +103,7 @@ impl AdminService {
             })?;
             Ok(subscription_details(at, &view, &shard.consumers_at(&name)))
         };
-        let elsewhere = |mut admin: AdminClient<Channel>, shard| async move {
+        let elsewhere = |mut admin: NodeAdmin, shard| async move {
             admin.describe_subscription(v1::DescribeSubscriptionRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
@@ -119,7 +121,7 @@ impl AdminService {
             let (producers, more) = page(messages, |producer| &producer.name, &r.after, r.limit);
             Ok(v1::ListProducersResponse { producers, more })
         };
-        let elsewhere = |mut admin: AdminClient<Channel>, shard| async move {
+        let elsewhere = |mut admin: NodeAdmin, shard| async move {
             admin.list_producers(v1::ListProducersRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
@@ -143,7 +145,7 @@ impl AdminService {
             })?;
             Ok(v1::DescribeProducerResponse { producer: Some(producer_message(at, &view)) })
         };
-        let elsewhere = |mut admin: AdminClient<Channel>, shard| async move {
+        let elsewhere = |mut admin: NodeAdmin, shard| async move {
             admin.describe_producer(v1::DescribeProducerRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
@@ -195,7 +197,7 @@ impl AdminService {
         shards: Vec<ShardAt>,
         named: Option<u32>,
         here: impl Fn(ShardAt, &Machine) -> Result<R, Refusal>,
-        elsewhere: impl Fn(AdminClient<Channel>, Option<u32>) -> F,
+        elsewhere: impl Fn(NodeAdmin, Option<u32>) -> F,
     ) -> Vec<ShardResult<R>>
     where
         F: Future<Output = Result<Response<R>, Status>>,
@@ -217,12 +219,15 @@ impl AdminService {
     }
 
     /// A client of a node that has a replica of the group; `None` if this node has one.
-    fn node_with(&self, group: GroupId) -> Result<Option<AdminClient<Channel>>, Refusal> {
+    fn node_with(&self, group: GroupId) -> Result<Option<NodeAdmin>, Refusal> {
         let Some(node) = self.gateway.nearest(&[group]) else { return Ok(None) };
         let channel = self.gateway.channel(&node.peer_address)?;
-        Ok(Some(AdminClient::new(channel).max_decoding_message_size(PEER_BYTES_MAX)))
+        Ok(Some(AdminClient::with_interceptor(channel, AsNode).max_decoding_message_size(PEER_BYTES_MAX)))
     }
 }
+
+/// The admin service of another node.
+type NodeAdmin = AdminClient<InterceptedService<Channel, AsNode>>;
 
 fn shard_of(at: ShardAt, machine: &Machine) -> Result<&Shard, Refusal> {
     let no_shard = || Refusal::new(Reason::InvalidArgument, format!("group {} has no topics", at.group));

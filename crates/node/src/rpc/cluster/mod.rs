@@ -7,6 +7,7 @@ pub(crate) mod stats;
 mod status;
 mod transfer;
 
+use crate::auth::AsNode;
 use crate::cluster::state::ClusterState;
 use drain::{Drain, end_drain};
 use quorate_machine::Op;
@@ -15,6 +16,7 @@ use quorate_wire::v1::{self, cluster_client::ClusterClient, cluster_server::Clus
 use quorate_wire::{PEER_BYTES_MAX, status_of};
 use reports::Reporter;
 use std::time::Duration;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -47,10 +49,10 @@ impl ClusterService {
     }
 
     /// The same service of another node.
-    fn of(&self, node: NodeId) -> Result<ClusterClient<Channel>, Refusal> {
+    fn of(&self, node: NodeId) -> Result<ClusterClient<InterceptedService<Channel, AsNode>>, Refusal> {
         let record = self.state().read(|system| system.node(node).cloned()).flatten();
         let record = record.ok_or_else(|| no_node(node))?;
-        Ok(ClusterClient::new(self.drain.gateway.channel(&record.peer_address)?)
+        Ok(ClusterClient::with_interceptor(self.drain.gateway.channel(&record.peer_address)?, AsNode)
             .max_decoding_message_size(PEER_BYTES_MAX))
     }
 

@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
 use quorate_machine::{LeaseRun, Op};
 use quorate_types::{ConsumerId, Reason, Refusal, Rope};
-use quorate_wire::refusal_of;
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
+use quorate_wire::{REASON_KEY, refusal_of};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -151,10 +151,8 @@ impl Connection {
                     },
                     Ok(Some(_)) => return Some(invalid("a request without content")),
                     Ok(None) => self.ended = true,
-                    // What was refused unread says why; else the caller is gone.
-                    Err(status) => {
-                        return Some(refusal_of(&status)).filter(|refusal| refusal.reason == Reason::LimitReached);
-                    }
+                    // Only this node's own refusals have a reason. Any other error means that the client is gone.
+                    Err(status) => return status.metadata().contains_key(REASON_KEY).then(|| refusal_of(&status)),
                 },
             }
         }

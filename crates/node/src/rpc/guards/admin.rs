@@ -1,7 +1,7 @@
 //! `quorate.v1.Admin`.
 
 use super::guarded;
-use crate::auth::Need::{self, AnyOf, AnySomewhere, Of, Somewhere, Throughout};
+use crate::auth::Need::{self, AnyOf, AnySomewhere, Of, Throughout};
 use crate::auth::namespace_or_default;
 use quorate_types::Permission::{Administer, Configure, Consume, Publish};
 use quorate_wire::v1::{self, admin_server::Admin};
@@ -68,8 +68,8 @@ fn on(namespace: &str, name: &str) -> Option<String> {
 
 guarded! {
     Admin for dyn Admin; {}
-    create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse: |m| [Somewhere(Administer, &m.namespace)], Some(m.namespace.clone());
-    delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse: |m| [Somewhere(Administer, &m.namespace)], Some(m.namespace.clone());
+    create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse: |m| [Throughout(Administer, &m.namespace)], Some(m.namespace.clone());
+    delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse: |m| [Throughout(Administer, &m.namespace)], Some(m.namespace.clone());
     // Names alone: whoever is let in may know them.
     list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse: |_m| [], None;
     describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse: |m| [AnySomewhere(&m.namespace)], None;

@@ -1,9 +1,12 @@
 //! `quorate.v1.Backup`.
 
-use super::{Act, caller, check, guard, guarded};
-use crate::auth::Need::{Everywhere, Somewhere};
+use super::stream::while_permitted;
+use super::{Act, caller, guard, guarded};
+use crate::auth::Caller;
+use crate::auth::Need::{Everywhere, Throughout};
 use crate::rpc::BackupService;
 use quorate_types::Permission::Administer;
+use quorate_wire::status_of;
 use quorate_wire::v1::{self, backup_server::Backup};
 use tonic::{Request, Response, Status};
 
@@ -17,11 +20,14 @@ guarded! {
         async fn copy(&self, request: Request<v1::CopyRequest>) -> Result<Response<Self::CopyStream>, Status> {
             let caller = caller(&request)?;
             let act = Act::of("copy", Some(request.get_ref().namespace.clone()), &caller, &request);
-            guard(check(&caller, [Everywhere(Administer)]), act, self.0.copy(request)).await
+            let permitted = |caller: &Caller| caller.check(Everywhere(Administer));
+            let checked = permitted(&caller).map_err(|refusal| status_of(&refusal));
+            let response = guard(checked, act, self.0.copy(request)).await?;
+            Ok(response.map(|parts| while_permitted(parts, caller, permitted)))
         }
     }
-    begin_restore(BeginRestoreRequest) -> BeginRestoreResponse: |m| [Somewhere(Administer, &m.namespace)], Some(m.namespace.clone());
-    // Thousands of them make one act, which its beginning and its end tell of.
-    put_part(PutPartRequest) -> PutPartResponse: |m| [Somewhere(Administer, &m.namespace)], None;
-    end_restore(EndRestoreRequest) -> EndRestoreResponse: |m| [Somewhere(Administer, &m.namespace)], Some(m.namespace.clone());
+    begin_restore(BeginRestoreRequest) -> BeginRestoreResponse: |m| [Throughout(Administer, &m.namespace)], Some(m.namespace.clone());
+    // A restore has thousands of parts, so only its beginning and its end are logged.
+    put_part(PutPartRequest) -> PutPartResponse: |m| [Throughout(Administer, &m.namespace)], None;
+    end_restore(EndRestoreRequest) -> EndRestoreResponse: |m| [Throughout(Administer, &m.namespace)], Some(m.namespace.clone());
 }

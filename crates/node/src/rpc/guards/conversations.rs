@@ -1,9 +1,12 @@
 //! `quorate.v1.Publisher`, `Consumer`, `Reader` and `Requests`.
 
-use super::{caller, check, guarded};
+use super::stream::while_permitted;
+use super::{caller, guarded};
+use crate::auth::Caller;
 use crate::auth::Need::{AnySomewhere, Of, Somewhere};
 use crate::rpc::{ConsumerService, PublisherService, ReaderService, RequestsService};
 use quorate_types::Permission::{Consume, Publish};
+use quorate_wire::status_of;
 use quorate_wire::v1::{
     self, consumer_server::Consumer, publisher_server::Publisher, reader_server::Reader,
     requests_server::Requests,
@@ -20,7 +23,7 @@ guarded! {
     Publisher for AnyPublisher; {
         type PublishStreamStream = <PublisherService as Publisher>::PublishStreamStream;
 
-        // The service asks for each topic and subscription that it names.
+        // The service checks each topic and subscription that the request names.
         async fn publish(
             &self,
             request: Request<v1::PublishRequest>,
@@ -29,7 +32,7 @@ guarded! {
             self.0.publish(request).await
         }
 
-        // So it does here, for each request of the stream.
+        // The service checks each request of the stream.
         async fn publish_stream(
             &self,
             request: Request<Streaming<v1::PublishRequest>>,
@@ -48,7 +51,7 @@ guarded! {
 impl Consumer for super::Guarded<AnyConsumer> {
     type ConsumeStream = <ConsumerService as Consumer>::ConsumeStream;
 
-    // The service asks when the stream says which subscription it is for.
+    // The service checks the subscription that the first request names.
     async fn consume(
         &self,
         request: Request<Streaming<v1::ConsumeRequest>>,
@@ -63,9 +66,11 @@ guarded! {
         type ReadStream = <ReaderService as Reader>::ReadStream;
 
         async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-            let m = request.get_ref();
-            check(&caller(&request)?, [Of(Consume, &m.namespace, &m.topic)])?;
-            self.0.read(request).await
+            let caller = caller(&request)?;
+            let (namespace, topic) = (request.get_ref().namespace.clone(), request.get_ref().topic.clone());
+            let permitted = move |caller: &Caller| caller.check(Of(Consume, &namespace, &topic));
+            permitted(&caller).map_err(|refusal| status_of(&refusal))?;
+            Ok(self.0.read(request).await?.map(|messages| while_permitted(messages, caller, permitted)))
         }
     }
     peek(PeekRequest) -> PeekResponse: |m| [Of(Consume, &m.namespace, &m.subscription)], None;
@@ -80,10 +85,11 @@ guarded! {
             &self,
             request: Request<v1::OpenInboxRequest>,
         ) -> Result<Response<Self::OpenInboxStream>, Status> {
-            caller(&request)?;
-            self.0.open_inbox(request).await
+            let caller = caller(&request)?;
+            let is_logged_in = |caller: &Caller| caller.checked().check_known();
+            Ok(self.0.open_inbox(request).await?.map(|replies| while_permitted(replies, caller, is_logged_in)))
         }
     }
-    // Who replies has been told an address that nobody guesses.
+    // The address of an inbox cannot be guessed, so knowing it is the permission.
     reply(ReplyRequest) -> ReplyResponse: |_m| [], None;
 }

@@ -1,8 +1,6 @@
-//! What each method of each service needs: one entry for each, or the program does not compile. The services themselves know
-//! nothing of users.
+//! The permissions that each method needs. A method without an entry here does not compile.
 //!
-//! The topics and subscriptions that the messages of a stream name are checked where they are read: in `rpc::publisher` and
-//! `rpc::consumer`.
+//! The topics and subscriptions in the messages of a request stream are checked in `rpc::publisher` and `rpc::consumer`.
 
 mod access;
 mod admin;
@@ -10,15 +8,17 @@ mod backup;
 mod cluster;
 mod conversations;
 mod quotas;
+mod stream;
 
-use crate::auth::{Caller, Need};
+use crate::auth::{Caller, LogLimit, Need};
 pub(crate) use backup::AnyBackup;
 pub(crate) use conversations::{AnyConsumer, AnyPublisher, AnyReader, AnyRequests};
-use quorate_types::{Reason, Refusal};
+use quorate_types::Reason;
 use quorate_wire::{ConnectionInfo, refusal_of, status_of};
+use std::sync::LazyLock;
 use tonic::{Request, Status};
 
-/// A service, before which is checked who may do what.
+/// A service whose methods check the caller's permissions first.
 pub(crate) struct Guarded<S: ?Sized>(std::sync::Arc<S>);
 
 impl<S: ?Sized> Guarded<S> {
@@ -27,16 +27,14 @@ impl<S: ?Sized> Guarded<S> {
     }
 }
 
-/// Who asks.
+/// The caller of a request.
 ///
 /// # Errors
-/// `UNAUTHENTICATED` for a call that did not come through the layer: better nobody comes in than anybody.
+/// `UNAUTHENTICATED` if the caller has no identity. So even a method that needs no permission is refused.
 fn caller<R>(request: &Request<R>) -> Result<Caller, Status> {
-    request
-        .extensions()
-        .get::<Caller>()
-        .cloned()
-        .ok_or_else(|| status_of(&Refusal::new(Reason::Unauthenticated, "nobody has looked at who asks")))
+    let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::NOBODY);
+    caller.checked().check_known().map_err(|refusal| status_of(&refusal))?;
+    Ok(caller.clone())
 }
 
 /// # Errors
@@ -44,6 +42,12 @@ fn caller<R>(request: &Request<R>) -> Result<Caller, Status> {
 fn check<'a>(caller: &Caller, needs: impl IntoIterator<Item = Need<'a>>) -> Result<(), Status> {
     needs.into_iter().try_for_each(|need| caller.check(need)).map_err(|refusal| status_of(&refusal))
 }
+
+/// The audit log quotes this much of a name, which has not been validated yet. Two valid names fit.
+const AUDITED_NAME_BYTES_MAX: usize = 512;
+
+/// Any user can cause refusals as fast as it can send requests.
+static REFUSED_ACTS: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// An administrative act, for the log with the target `audit`.
 struct Act {
@@ -62,13 +66,18 @@ impl Act {
 
     fn ended<T>(&self, outcome: &Result<T, Status>) {
         let Self { act, on, caller, remote } = self;
+        let on = &on[..on.floor_char_boundary(AUDITED_NAME_BYTES_MAX)];
         let user = caller.user().unwrap_or("(anybody)");
         let remote = remote.map(tracing::field::display);
         match outcome {
             Ok(_) => tracing::info!(target: "audit", user, remote, act, on, "done"),
             Err(status) => {
-                let reason = refusal_of(status).reason.code();
-                tracing::warn!(target: "audit", user, remote, act, on, reason, "not done");
+                let reason = refusal_of(status).reason;
+                let skipped = if reason == Reason::PermissionDenied { REFUSED_ACTS.allow() } else { Some(0) };
+                if let Some(skipped) = skipped {
+                    let reason = reason.code();
+                    tracing::warn!(target: "audit", user, remote, act, on, reason, skipped, "not done");
+                }
             }
         }
     }

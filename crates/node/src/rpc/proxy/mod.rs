@@ -133,9 +133,9 @@ async fn pass(proxy: &Proxy, there: &NodeRecord, mut request: http::Request<Body
     if let Err(error) = poll_fn(|cx| GrpcService::<Body>::poll_ready(&mut channel, cx)).await {
         return unavailable(error.to_string());
     }
-    match request.extensions().get::<Caller>().and_then(Caller::passed_on) {
-        Some(caller) => drop(request.headers_mut().insert(PASSED, caller)),
-        None => drop(request.headers_mut().remove(PASSED)),
+    // The authentication layer has removed the header if the client sent one.
+    if let Some(caller) = request.extensions().get::<Caller>().and_then(Caller::passed_on) {
+        request.headers_mut().insert(PASSED, caller);
     }
     match GrpcService::<Body>::call(&mut channel, request).await {
         Ok(answer) => answer,

@@ -79,9 +79,7 @@ impl Pipeline {
             }
             _ => refusal,
         })?;
-        // An invalid namespace has no quotas. The next step refuses it.
-        let namespace = wire::namespace(&request.namespace).ok();
-        let keys = namespace.map_or_else(Vec::new, |name| quotas::whose(&name, self.caller.user()));
+        let keys = quotas::whose(&wire::namespace(&request.namespace)?, self.caller.user());
         let open_stream = match self.call {
             Call::Unary => None,
             Call::Stream => Some(self.gateway.quotas().open(keys.clone())?),
@@ -91,7 +89,7 @@ impl Pipeline {
 
     fn denied(&mut self, request: &v1::PublishRequest) -> Denied {
         let caller = &mut self.caller;
-        if caller.is_open() {
+        if caller.is_unrestricted() {
             return Denied::default();
         }
         let namespace = &request.namespace;

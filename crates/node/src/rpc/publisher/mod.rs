@@ -160,7 +160,8 @@ impl Publisher for PublisherService {
         request: Request<Streaming<v1::PublishRequest>>,
     ) -> Result<Response<Self::PublishStreamStream>, Status> {
         let caller = caller(&request);
-        let responses = stream::serve(self.gateway.clone(), request.into_inner(), caller);
+        let admission = request.extensions().get().cloned();
+        let responses = stream::serve(self.gateway.clone(), request.into_inner(), caller, admission);
         Ok(Response::new(Box::pin(responses)))
     }
 }

@@ -5,6 +5,7 @@ use super::request::{self, RequestInfo};
 use super::{Call, Pipeline};
 use crate::auth::Checked;
 use crate::data::gateway::Gateway;
+use crate::net::{Admission, Charge};
 use futures::Stream;
 use quorate_machine::Settlement;
 use quorate_types::{Reason, Refusal};
@@ -20,16 +21,20 @@ const IN_FLIGHT_MAX: usize = 8_192;
 const TOPIC_BYTES: usize = 256;
 
 /// Publishes the requests of a stream. The returned stream yields their responses.
+///
+/// `admission` is the client's connection, unless another node has passed the call on.
 pub(super) fn serve(
     gateway: Gateway,
     requests: Streaming<v1::PublishRequest>,
     caller: Checked,
+    admission: Option<Arc<Admission>>,
 ) -> impl Stream<Item = Result<v1::PublishResponse, Status>> + Send + 'static {
     let (tx, rx) = mpsc::channel(IN_FLIGHT_MAX);
     let first_error = Arc::new(FirstError::default());
     let metrics = gateway.metrics().clone();
     let stream = PublishStream {
         room: Arc::new(Semaphore::new(gateway.limits().connection_bytes_max)),
+        admission,
         tx,
         first_error: Arc::clone(&first_error),
         pipeline: Pipeline::new(gateway, Call::Stream, caller),
@@ -37,9 +42,9 @@ pub(super) fn serve(
     tokio::spawn(stream.run(requests));
     futures::stream::unfold((rx, first_error, metrics), |(mut rx, first_error, metrics)| async move {
         let response = match rx.recv().await? {
-            Ok(InFlight { sequence, pending, room }) => {
+            Ok(InFlight { sequence, pending, room, charge }) => {
                 let outcomes = pending.outcomes(&metrics).await;
-                drop(room);
+                drop((room, charge));
                 if let Err(refusal) = &outcomes.first {
                     first_error.record(refusal);
                 }
@@ -57,6 +62,8 @@ struct InFlight {
     pending: Pending,
     /// Its share of the connection's memory budget, which is returned once it is answered.
     room: OwnedSemaphorePermit,
+    /// Counts its response against the memory limit of the node, since the client may never read it.
+    charge: Option<Charge>,
 }
 
 /// The first retryable refusal of a stream. Later requests are refused without being submitted, so that the client can send them again
@@ -82,6 +89,7 @@ struct PublishStream {
     pipeline: Pipeline,
     /// The connection's memory budget for unanswered requests, in bytes. No request is read while it is used up.
     room: Arc<Semaphore>,
+    admission: Option<Arc<Admission>>,
     /// To the response stream, which ends with a status.
     tx: mpsc::Sender<Result<InFlight, Status>>,
     first_error: Arc<FirstError>,
@@ -125,6 +133,8 @@ impl PublishStream {
     async fn publish(&mut self, request: v1::PublishRequest) -> Option<InFlight> {
         let info = RequestInfo::of(&request);
         let room = self.reserve_room(&request, &info).await?;
+        let response_bytes = (1 + request.more.len()) * TOPIC_BYTES;
+        let charge = self.admission.as_ref().map(|admission| admission.charge(response_bytes));
         let spans = request::start_spans(self.pipeline.gateway.traces(), &request);
         let authorized = tokio::select! {
             biased;
@@ -143,7 +153,7 @@ impl PublishStream {
             self.first_error.record(refusal);
         }
         let pending = Pending { submitted, arrived, deadline, spans };
-        Some(InFlight { sequence: info.sequence, pending, room })
+        Some(InFlight { sequence: info.sequence, pending, room, charge })
     }
 
     /// Waits until the request fits into the connection's memory budget. `None` if the client is gone. Every request in flight is

@@ -1,0 +1,120 @@
+//! Logins under attack, and callers that one node passes to another.
+
+use super::caller::{Caller, Need};
+use super::layer::AuthLayer;
+use super::password::hash;
+use super::{Access, LastLogin, PASSED, View};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use quorate_machine::PasswordHash;
+use quorate_types::{Clock, Entropy, Millis, Permission, Reason, Refusal};
+use quorate_wire::ConnectionInfo;
+use std::convert::Infallible;
+use std::sync::Arc;
+use tonic::codegen::http;
+use tower::{Layer, ServiceExt, service_fn};
+
+struct Fixed;
+
+impl Clock for Fixed {
+    fn now(&self) -> Millis {
+        Millis::new(1)
+    }
+}
+
+impl Entropy for Fixed {
+    fn next_u64(&self) -> u64 {
+        1
+    }
+}
+
+/// A node with the user `admin`.
+fn node() -> Access {
+    let access = Access::new(None, Arc::new(Fixed), Arc::new(Fixed));
+    set_password(&access, "correct horse");
+    access
+}
+
+fn set_password(access: &Access, password: &str) {
+    access.set(View::with("admin", hash(password.as_bytes(), [7; 16]).map(PasswordHash), Vec::new()));
+}
+
+fn request(host: u8, user_and_password: String) -> http::Request<()> {
+    let connection = ConnectionInfo { remote: ([10, 0, 0, host], 1).into(), certified: None };
+    let header = format!("Basic {}", STANDARD.encode(user_and_password));
+    let request = http::Request::builder().header("authorization", header);
+    request.extension(connection).extension(LastLogin::default()).body(()).unwrap()
+}
+
+/// Logs in on a new connection.
+async fn log_in(access: &Access, host: u8, user_and_password: String) -> Result<Caller, Refusal> {
+    let request = request(host, user_and_password);
+    access.authenticate(request.headers(), request.extensions()).await
+}
+
+/// Queues 200 wrong logins from host 1, then logs in from `host`. Returns how many wrong logins were answered first.
+async fn logins_ahead(access: &Access, host: u8, wrong: fn(u32) -> String) -> usize {
+    let attempts = (0..200).map(|number| (1, wrong(number))).chain([(host, "admin:correct horse".into())]);
+    let logins: FuturesUnordered<_> = attempts.map(|(host, sent)| log_in(access, host, sent)).collect();
+    logins.take_while(|login| std::future::ready(login.is_err())).count().await
+}
+
+#[tokio::test]
+async fn flood_of_wrong_passwords_does_not_delay_other_logins() {
+    let any_user = |number| format!("user{number}:wrong");
+    assert!(logins_ahead(&node(), 2, any_user).await < 5, "from another address");
+    assert!(logins_ahead(&node(), 1, |number| format!("bob:{number}")).await < 5, "as another user");
+    let access = node();
+    log_in(&access, 1, "admin:correct horse".into()).await.unwrap();
+    assert!(logins_ahead(&access, 1, any_user).await < 5, "after an earlier login");
+}
+
+#[tokio::test]
+async fn cache_does_not_speed_up_guessing() {
+    let (access, known) = (node(), request(1, "admin:correct horse".into()));
+    access.authenticate(known.headers(), known.extensions()).await.unwrap();
+    let is_answered_at_once = |host, sent: &str| log_in(&access, host, sent.into()).now_or_never().is_some();
+    assert!(!is_answered_at_once(2, "admin:correct horse"), "from another address");
+    assert!(!is_answered_at_once(1, "admin:wrong"));
+    assert!(!is_answered_at_once(1, "admin:correct horse"), "right after a cancelled guess");
+    let again = access.authenticate(known.headers(), known.extensions()).now_or_never();
+    assert!(again.is_some(), "a connection that has logged in does not wait");
+}
+
+#[tokio::test]
+async fn huge_names_are_neither_cached_nor_quoted() {
+    let caller = log_in(&node(), 1, "admin:correct horse".into()).await.unwrap();
+    let name = "\n".repeat(1 << 20);
+    let refusal = caller.checked().check(Permission::Publish, "", &name).unwrap_err();
+    assert_eq!(refusal.reason, Reason::InvalidArgument);
+    assert!(Need::Of(Permission::Publish, &name, &name).to_string().len() < 500);
+}
+
+#[tokio::test]
+async fn changed_password_ends_a_call_that_another_node_serves() {
+    let (first, second) = (node(), node());
+    let header = log_in(&first, 1, "admin:correct horse".into()).await.unwrap().passed_on().unwrap();
+    let caller = second.passed(header.as_bytes()).checked();
+    assert_eq!(caller.check_known(), Ok(()));
+    set_password(&second, "battery staple");
+    assert_eq!(caller.check_known().unwrap_err().reason, Reason::Unauthenticated);
+}
+
+#[tokio::test]
+async fn call_on_the_peer_port_without_an_identity_has_no_permissions() {
+    for (header, is_permitted) in [(None, false), (Some("garbage"), false), (Some("node"), true)] {
+        let service = service_fn(move |request: http::Request<()>| async move {
+            let caller = request.extensions().get::<Caller>().unwrap();
+            assert_eq!(caller.check(Need::Everywhere(Permission::Administer)).is_ok(), is_permitted);
+            assert_eq!(caller.checked().check_known().is_ok(), is_permitted);
+            Ok::<_, Infallible>(http::Response::new(tonic::body::Body::empty()))
+        });
+        let mut request = http::Request::new(());
+        if let Some(header) = header {
+            request.headers_mut().insert(PASSED, http::HeaderValue::from_static(header));
+        }
+        AuthLayer::of_peers(Some(node())).layer(service).oneshot(request).await.unwrap();
+    }
+}

@@ -1,0 +1,50 @@
+//! Keeps a flood of refused requests from filling the disk with log lines.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Far more than people and misconfigured clients cause.
+const LINES_PER_SECOND: u64 = 20;
+
+/// Limits the rate of one kind of log line.
+#[derive(Default)]
+pub(crate) struct LogLimit(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The end of the current second.
+    until: Option<Instant>,
+    logged: u64,
+    skipped: u64,
+}
+
+impl LogLimit {
+    /// `None` if this line must be skipped. Otherwise the number of lines that were skipped since the last one.
+    pub(crate) fn allow(&self) -> Option<u64> {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        if state.until.is_none_or(|until| until <= now) {
+            (state.until, state.logged) = (Some(now + Duration::from_secs(1)), 0);
+        }
+        if state.logged == LINES_PER_SECOND {
+            state.skipped += 1;
+            return None;
+        }
+        state.logged += 1;
+        Some(std::mem::take(&mut state.skipped))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn lines_above_the_rate_are_skipped_and_counted() {
+        let limit = LogLimit::default();
+        assert_eq!((0..100).filter_map(|_| limit.allow()).count() as u64, LINES_PER_SECOND);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!([limit.allow(), limit.allow()], [Some(100 - LINES_PER_SECOND), Some(0)]);
+    }
+}

@@ -1,0 +1,32 @@
+//! One waiting queue per key.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
+
+/// Lets callers with the same key proceed one at a time, in the order of their arrival.
+///
+/// In front of a shared resource this gives each key an equal share: however many callers a key has, only one of them competes.
+pub(super) struct Queues<K>(Mutex<BTreeMap<K, Weak<Queue<()>>>>);
+
+impl<K: Ord> Queues<K> {
+    pub(super) fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    /// Waits until earlier callers with this key have dropped their guards.
+    pub(super) async fn turn(&self, key: K) -> OwnedMutexGuard<()> {
+        self.queue(key).lock_owned().await
+    }
+
+    fn queue(&self, key: K) -> Arc<Queue<()>> {
+        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(queue) = queues.get(&key).and_then(Weak::upgrade) {
+            return queue;
+        }
+        queues.retain(|_, queue| queue.strong_count() > 0);
+        let queue = Arc::new(Queue::new(()));
+        queues.insert(key, Arc::downgrade(&queue));
+        queue
+    }
+}

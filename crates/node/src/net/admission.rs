@@ -1,0 +1,296 @@
+//! The table of a port's connections, and the rules for closing one when a limit is reached.
+//!
+//! At every limit the node closes a connection of the owner that uses the most. So a client that takes too much loses its own
+//! connections, and other clients are still served. The owner is the user, or the source address if there is no user.
+
+use crate::observe::metrics::Connections;
+use quorate_types::{Reason, Refusal};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// At 64 KiB each, this many anonymous connections take 128 MiB.
+const ANONYMOUS_MAX: usize = 2_048;
+
+/// The limits of one port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PortLimits {
+    pub(crate) anonymous_max: usize,
+    pub(crate) established_max: usize,
+    /// Bytes in the buffers of all established connections.
+    pub(crate) bytes_max: usize,
+}
+
+impl PortLimits {
+    /// The limits of a port that may have `sockets_max` connections of both kinds. Up to a quarter of them are anonymous.
+    pub(crate) fn new(sockets_max: usize) -> Self {
+        let anonymous_max = ANONYMOUS_MAX.min(sockets_max / 4);
+        Self { anonymous_max, established_max: sockets_max - anonymous_max, bytes_max: usize::MAX }
+    }
+}
+
+/// The open connections of one port.
+pub(crate) struct Admissions {
+    limits: PortLimits,
+    metrics: Connections,
+    table: Mutex<Table>,
+    /// The sum of [`Slot::bytes`].
+    bytes: AtomicUsize,
+}
+
+#[derive(Default)]
+struct Table {
+    last_id: u64,
+    anonymous: Owners,
+    established: Owners,
+}
+
+/// The part of a connection that the table needs.
+struct Slot {
+    /// Newer connections have higher ids.
+    id: u64,
+    bytes: AtomicUsize,
+    evicted: CancellationToken,
+}
+
+impl Admissions {
+    pub(crate) fn new(limits: PortLimits, metrics: Connections) -> Arc<Self> {
+        Arc::new(Self { limits, metrics, table: Mutex::default(), bytes: AtomicUsize::new(0) })
+    }
+
+    /// Registers a new connection as anonymous. At the limit, this evicts the oldest anonymous connection of the source that has the
+    /// most.
+    pub(crate) fn admit(self: &Arc<Self>, source: IpAddr) -> Arc<Admission> {
+        let source = source.to_string();
+        let mut table = self.table();
+        if table.anonymous.count >= self.limits.anonymous_max
+            && let Some((owner, slots)) = table.anonymous.largest()
+            && let Some(oldest) = slots.keys().next().copied()
+        {
+            self.evict(&mut table.anonymous, &owner, oldest);
+        }
+        table.last_id += 1;
+        let slot = Slot { id: table.last_id, bytes: AtomicUsize::new(0), evicted: CancellationToken::new() };
+        let slot = Arc::new(slot);
+        table.anonymous.insert(&source, &slot);
+        self.metrics.accepted.inc();
+        self.metrics.open.inc();
+        Arc::new(Admission {
+            port: Arc::clone(self),
+            slot,
+            source,
+            owner: OnceLock::new(),
+            has_request: AtomicBool::new(false),
+            unread_bytes: AtomicUsize::new(0),
+            last_read: Mutex::new(Instant::now()),
+        })
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn evict(&self, owners: &mut Owners, owner: &str, id: u64) {
+        if let Some(slot) = owners.remove(owner, id) {
+            slot.evicted.cancel();
+            self.metrics.evicted.inc();
+        }
+    }
+
+    /// Evicts connections until the rest is within the memory limit: each time the largest one of the owner that holds the most.
+    fn shed_memory(&self) {
+        let established = &mut self.table().established;
+        loop {
+            let totals = established.slots.iter().map(|(owner, slots)| (bytes_of(slots), owner, slots));
+            let totals: Vec<_> = totals.collect();
+            if totals.iter().map(|(bytes, ..)| bytes).sum::<usize>() <= self.limits.bytes_max {
+                return;
+            }
+            let Some((bytes, owner, slots)) = totals.into_iter().max_by_key(|(bytes, ..)| *bytes) else {
+                return;
+            };
+            let Some(largest) = slots.values().max_by_key(|slot| slot.bytes.load(Relaxed)) else { return };
+            let (owner, id) = (owner.clone(), largest.id);
+            tracing::warn!(owner, bytes, "closing a connection because unread_bytes_max is reached");
+            self.evict(established, &owner, id);
+        }
+    }
+}
+
+type Slots = BTreeMap<u64, Arc<Slot>>;
+
+fn bytes_of(slots: &Slots) -> usize {
+    slots.values().map(|slot| slot.bytes.load(Relaxed)).sum()
+}
+
+/// Connections, grouped by owner.
+#[derive(Default)]
+struct Owners {
+    slots: BTreeMap<String, Slots>,
+    count: usize,
+}
+
+impl Owners {
+    fn insert(&mut self, owner: &str, slot: &Arc<Slot>) {
+        self.slots.entry(owner.to_owned()).or_default().insert(slot.id, Arc::clone(slot));
+        self.count += 1;
+    }
+
+    fn remove(&mut self, owner: &str, id: u64) -> Option<Arc<Slot>> {
+        let slots = self.slots.get_mut(owner)?;
+        let slot = slots.remove(&id)?;
+        if slots.is_empty() {
+            self.slots.remove(owner);
+        }
+        self.count -= 1;
+        Some(slot)
+    }
+
+    /// The owner with the most connections. Among equals, the one with the oldest connection.
+    fn largest(&self) -> Option<(String, &Slots)> {
+        let rank = |slots: &Slots| (slots.len(), std::cmp::Reverse(slots.keys().next().copied()));
+        let (owner, slots) = self.slots.iter().max_by_key(|(_, slots)| rank(slots))?;
+        Some((owner.clone(), slots))
+    }
+}
+
+/// One connection's entry in the table. Dropping it removes the entry.
+pub(crate) struct Admission {
+    port: Arc<Admissions>,
+    slot: Arc<Slot>,
+    source: String,
+    /// Set when the connection is established.
+    owner: OnceLock<String>,
+    has_request: AtomicBool,
+    unread_bytes: AtomicUsize,
+    last_read: Mutex<Instant>,
+}
+
+impl Admission {
+    /// Makes this an established connection of `user`, or of its source address if there is no user.
+    ///
+    /// At the connection limit, this evicts the newest connection of the owner that has the most, if that makes the shares more equal.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` at the limit, if this owner already has its share.
+    pub(crate) fn establish(&self, user: Option<&str>) -> Result<(), Refusal> {
+        let owner = user.unwrap_or(&self.source);
+        let full = || {
+            self.port.metrics.refused.inc();
+            Refusal::new(Reason::Unavailable, "this node has reached its connection limit: try another node")
+        };
+        let mut table = self.port.table();
+        if self.slot.evicted.is_cancelled() {
+            return Err(full());
+        }
+        if table.established.count >= self.port.limits.established_max {
+            let own_count = table.established.slots.get(owner).map_or(0, Slots::len);
+            let largest = table.established.largest().filter(|(_, slots)| slots.len() > own_count + 1);
+            let newest = largest.and_then(|(other, slots)| Some((other, *slots.keys().next_back()?)));
+            let (other, id) = newest.ok_or_else(full)?;
+            self.port.evict(&mut table.established, &other, id);
+        }
+        table.anonymous.remove(&self.source, self.slot.id);
+        table.established.insert(self.owner.get_or_init(|| owner.to_owned()), &self.slot);
+        self.note_request();
+        Ok(())
+    }
+
+    pub(crate) fn is_established(&self) -> bool {
+        self.owner.get().is_some()
+    }
+
+    /// Records that the client has sent a request. The port closes connections that send none.
+    pub(crate) fn note_request(&self) {
+        self.has_request.store(true, Relaxed);
+    }
+
+    pub(super) fn has_request(&self) -> bool {
+        self.has_request.load(Relaxed)
+    }
+
+    pub(super) fn note_read(&self) {
+        *self.last_read.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    /// When the node last received bytes on this connection.
+    pub(crate) fn last_read(&self) -> Instant {
+        *self.last_read.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Completes when the connection must be closed to make room for others.
+    pub(super) async fn evicted(&self) {
+        self.slot.evicted.cancelled().await;
+    }
+
+    /// Counts memory of this connection against the port's limit, until the result is dropped.
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        Charge::new(self, bytes, false)
+    }
+
+    /// Like [`Admission::charge`], for received bytes that are not decoded yet. These also count in [`Admission::unread_bytes`].
+    pub(crate) fn charge_unread(self: &Arc<Self>, bytes: usize) -> Charge {
+        Charge::new(self, bytes, true)
+    }
+
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.unread_bytes.load(Relaxed)
+    }
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        let mut table = self.port.table();
+        match self.owner.get() {
+            Some(owner) => table.established.remove(owner, self.slot.id),
+            None => table.anonymous.remove(&self.source, self.slot.id),
+        };
+        self.port.metrics.open.dec();
+    }
+}
+
+/// Memory that counts against the limits until this is dropped.
+pub(crate) struct Charge {
+    admission: Arc<Admission>,
+    bytes: usize,
+    is_unread: bool,
+    /// The memory of anonymous connections has limits of its own, and does not count against the port's.
+    is_established: bool,
+}
+
+impl Charge {
+    fn new(admission: &Arc<Admission>, bytes: usize, is_unread: bool) -> Self {
+        let is_established = admission.is_established();
+        let mut charge = Self { admission: Arc::clone(admission), bytes: 0, is_unread, is_established };
+        charge.set(bytes);
+        charge
+    }
+
+    /// Changes the amount. If the port exceeds its limit, a connection is evicted, which may be this one.
+    pub(crate) fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes == before || !self.is_established {
+            return;
+        }
+        // Atomic addition wraps, so adding the wrapped difference also subtracts.
+        let change = bytes.wrapping_sub(before);
+        let Admission { port, slot, unread_bytes, .. } = &*self.admission;
+        if self.is_unread {
+            unread_bytes.fetch_add(change, Relaxed);
+        }
+        slot.bytes.fetch_add(change, Relaxed);
+        let total = port.bytes.fetch_add(change, Relaxed).wrapping_add(change);
+        if bytes > before && total > port.limits.bytes_max {
+            port.shed_memory();
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

@@ -1,0 +1,67 @@
+//! Which connection is closed at each limit.
+
+use super::{Admission, Admissions, PortLimits};
+use crate::observe::metrics::Connections;
+use futures::FutureExt;
+use quorate_types::Reason;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+fn port(metrics: Connections) -> Arc<Admissions> {
+    Admissions::new(PortLimits { anonymous_max: 3, established_max: 4, bytes_max: 1_000 }, metrics)
+}
+
+fn host(number: u8) -> IpAddr {
+    [10, 0, 0, number].into()
+}
+
+fn log_in(port: &Arc<Admissions>, user: &str) -> Arc<Admission> {
+    let admission = port.admit(host(1));
+    admission.establish(Some(user)).unwrap();
+    admission
+}
+
+fn is_evicted(admission: &Arc<Admission>) -> bool {
+    admission.evicted().now_or_never().is_some()
+}
+
+#[tokio::test]
+async fn flood_of_anonymous_connections_evicts_only_its_own() {
+    let metrics = Connections::default();
+    let port = port(metrics.clone());
+    let (established, logging_in) = (log_in(&port, "ann"), port.admit(host(2)));
+    let flood: Vec<_> = (0..5).map(|_| port.admit(host(1))).collect();
+    assert_eq!(flood.iter().map(is_evicted).collect::<Vec<_>>(), [true, true, true, false, false]);
+    assert!(!is_evicted(&established) && !is_evicted(&logging_in));
+    assert!(flood[0].establish(None).is_err());
+    drop((established, logging_in, flood));
+    assert_eq!((metrics.open.get(), metrics.accepted.get(), metrics.evicted.get()), (0, 7, 3));
+}
+
+#[tokio::test]
+async fn one_user_cannot_keep_all_connections() {
+    let port = port(Connections::default());
+    let greedy: Vec<_> = (0..4).map(|_| log_in(&port, "eve")).collect();
+    let refusal = |user| port.admit(host(1)).establish(Some(user)).unwrap_err().reason;
+    assert_eq!(refusal("eve"), Reason::Unavailable);
+    let others = [log_in(&port, "ann"), log_in(&port, "ann")];
+    assert_eq!(greedy.iter().map(is_evicted).collect::<Vec<_>>(), [false, false, true, true]);
+    assert_eq!(refusal("ann"), Reason::Unavailable, "both users have their share");
+    drop(others);
+    log_in(&port, "eve");
+}
+
+#[tokio::test]
+async fn memory_limit_evicts_a_connection_of_the_user_that_holds_the_most() {
+    let port = port(Connections::default());
+    let all = [log_in(&port, "eve"), log_in(&port, "eve"), log_in(&port, "ann")];
+    let _held = [all[0].charge(300), all[1].charge(250)];
+    drop(all[2].charge(450));
+    let mut unread = all[2].charge_unread(450);
+    assert!(!all.iter().any(is_evicted), "1,000 bytes are within the limit");
+    unread.set(451);
+    assert_eq!(all.iter().map(is_evicted).collect::<Vec<_>>(), [true, false, false]);
+    unread.set(500);
+    assert!(!is_evicted(&all[1]) && !is_evicted(&all[2]), "the evicted connection no longer counts");
+    assert_eq!((all[2].unread_bytes(), all[1].unread_bytes()), (500, 0));
+}

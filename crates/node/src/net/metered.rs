@@ -1,0 +1,77 @@
+//! A socket that records its reads and limits them while the connection is anonymous.
+
+use super::Admission;
+use quorate_wire::Connection;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf};
+
+/// Bytes that a client may send before it is identified. This bounds every buffer of TLS and of the protocol above it. It is enough
+/// for a handshake with a certificate chain and one TLS record of the largest size, 16 KiB.
+const ANONYMOUS_BYTES_MAX: usize = 32 << 10;
+
+pub(super) struct Metered {
+    /// Buffers only the first byte. Later reads bypass the buffer.
+    socket: BufReader<Connection>,
+    admission: Arc<Admission>,
+    anonymous_bytes: usize,
+}
+
+impl Metered {
+    /// Waits for the client's first byte, so that a silent connection costs no buffers.
+    pub(super) async fn new(socket: Connection, admission: Arc<Admission>) -> io::Result<Self> {
+        let mut socket = BufReader::with_capacity(1, socket);
+        if socket.fill_buf().await?.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(Self { socket, admission, anonymous_bytes: 0 })
+    }
+}
+
+impl AsyncRead for Metered {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let is_anonymous = !self.admission.is_established();
+        if is_anonymous && self.anonymous_bytes >= ANONYMOUS_BYTES_MAX {
+            return Poll::Ready(Err(io::Error::other("the client sent too much before it authenticated")));
+        }
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
+        if is_anonymous {
+            self.anonymous_bytes += buf.filled().len() - before;
+        }
+        self.admission.note_read();
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Metered {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+}

@@ -1,0 +1,89 @@
+//! The accept loop of a port.
+
+use super::metered::Metered;
+use super::{Admission, Admissions};
+use futures::StreamExt;
+use quorate_wire::{Bound, Connection, ServerTls};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+/// Time for the TLS handshake and the first request. Both together take three round trips.
+pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A bound port.
+pub(crate) struct Port {
+    pub(crate) bound: Bound,
+    /// `None` for plain text.
+    pub(crate) tls: Option<ServerTls>,
+    pub(crate) admissions: Arc<Admissions>,
+}
+
+impl Port {
+    /// Runs `protocol` in a task for each connection, after the TLS handshake. The task is cancelled if the connection is evicted, or
+    /// if the protocol does not call [`Admission::note_request`] in time.
+    ///
+    /// When `stop` is cancelled, this closes the port and waits for the tasks. Dropping the future cancels them.
+    pub(crate) async fn serve<P, F>(self, stop: CancellationToken, protocol: P)
+    where
+        P: FnOnce(Connection, Arc<Admission>) -> F + Clone + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let Self { bound: Bound { mut incoming, .. }, tls, admissions } = self;
+        let mut tasks = JoinSet::new();
+        loop {
+            let socket = tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                Some(_) = tasks.join_next() => continue,
+                accepted = incoming.next() => match accepted {
+                    Some(Ok(socket)) => socket,
+                    Some(Err(error)) => {
+                        tracing::debug!(%error, "could not accept a connection");
+                        continue;
+                    }
+                    None => break,
+                },
+            };
+            let admission = admissions.admit(socket.info().source());
+            tasks.spawn(serve_connection(socket, admission, tls.clone(), protocol.clone()));
+        }
+        drop(incoming);
+        while tasks.join_next().await.is_some() {}
+    }
+}
+
+async fn serve_connection<F: Future<Output = ()>>(
+    socket: Connection,
+    admission: Arc<Admission>,
+    tls: Option<ServerTls>,
+    protocol: impl FnOnce(Connection, Arc<Admission>) -> F,
+) {
+    let remote = socket.info().remote;
+    let serve = async {
+        let mut connection = Connection::new(Metered::new(socket, Arc::clone(&admission)).await?, remote);
+        // Both futures are boxed, so that a silent connection does not pay for their state.
+        if let Some(tls) = tls {
+            connection = Box::pin(tls.accept(connection)).await?;
+        }
+        Box::pin(protocol(connection, Arc::clone(&admission))).await;
+        Ok::<(), io::Error>(())
+    };
+    let timed_out = async {
+        sleep(FIRST_REQUEST_TIMEOUT).await;
+        if admission.has_request() {
+            std::future::pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = admission.evicted() => tracing::debug!(%remote, "closed a connection to make room for others"),
+        served = serve => if let Err(error) = served {
+            tracing::debug!(%remote, %error, "a connection failed before its first request");
+        },
+        () = timed_out => tracing::debug!(%remote, "closed a connection that sent no request"),
+    }
+}

@@ -1,0 +1,197 @@
+//! The life of a client connection: identifying the client, accepting calls, keep-alive and closing.
+
+use super::call::{self, Chunk};
+use super::gate::Gate;
+use crate::auth::{Access, AuthLayer, Authenticated, LastLogin, is_health_check};
+use crate::net::Admission;
+use futures::FutureExt;
+use h2::server::SendResponse;
+use h2::{Ping, PingPong, RecvStream};
+use quorate_types::{Reason, Refusal};
+use quorate_wire::{Connection, ConnectionInfo, ServerOptions, status_of};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tonic::codegen::http::Request;
+use tonic::service::Routes;
+use tower::Layer;
+
+/// `h2` keeps a read buffer of the largest frame's size for each connection, which the memory limits do not count.
+const FRAME_BYTES_MAX: u32 = 64 << 10;
+/// The decoded size of a request's headers. gRPC clients commonly allow 8 KiB, and so much may be credentials.
+const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// Each header takes about 100 bytes, even if it was sent as one. gRPC itself needs fewer than ten.
+const HEADERS_MAX: usize = 64;
+
+/// After this many calls an anonymous client is asked to reconnect, before it reaches the allowance of the [`Gate`].
+const ANONYMOUS_CALLS_MAX: usize = 8;
+/// Calls of an anonymous connection at a time: one `Watch` and one `Check` of the health service.
+const ANONYMOUS_OPEN_CALLS_MAX: usize = 2;
+/// How long an anonymous client has to read its last responses.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Serves client connections. Cheap to clone.
+#[derive(Clone)]
+pub(in crate::rpc) struct ClientServer {
+    services: Authenticated<Routes>,
+    /// `None` if authentication is off.
+    access: Option<Access>,
+    stop: CancellationToken,
+}
+
+impl ClientServer {
+    /// When `stop` is cancelled, connections accept no new calls and close after their last one.
+    pub(in crate::rpc) fn new(routes: Routes, access: Option<Access>, stop: CancellationToken) -> Self {
+        Self { services: AuthLayer::of_clients(access.clone()).layer(routes.prepare()), access, stop }
+    }
+
+    /// Serves one connection until it closes.
+    pub(in crate::rpc) async fn serve(self, connection: Connection, admission: Arc<Admission>) {
+        let info = connection.info().clone();
+        let client = Client {
+            server: self,
+            info,
+            admission,
+            last_login: LastLogin::default(),
+            open_calls: Arc::new(()),
+        };
+        if let Err(error) = client.serve(connection).await {
+            tracing::debug!(remote = %client.info.remote, %error, "a client connection failed");
+        }
+    }
+}
+
+/// One connection.
+struct Client {
+    server: ClientServer,
+    info: ConnectionInfo,
+    admission: Arc<Admission>,
+    last_login: LastLogin,
+    /// Each running call holds a clone.
+    open_calls: Arc<()>,
+}
+
+impl Client {
+    async fn serve(&self, connection: Connection) -> Result<(), h2::Error> {
+        let options = ServerOptions::default();
+        // Cancelled when an anonymous connection has used up its allowance.
+        let exhausted = CancellationToken::new();
+        let gate = Gate::new(connection, Arc::clone(&self.admission), exhausted.clone());
+        let mut http2 = h2::server::Builder::new()
+            .max_concurrent_streams(options.concurrent_streams_max)
+            .max_frame_size(FRAME_BYTES_MAX)
+            .max_header_list_size(HEADER_BYTES_MAX)
+            .initial_window_size(options.stream_window_bytes)
+            .initial_connection_window_size(options.connection_window_bytes)
+            .handshake::<_, Chunk>(gate)
+            .await?;
+        let mut dead = pin!(keep_alive(http2.ping_pong(), &self.admission, &options));
+        let mut closing = pin!(self.closing(&exhausted).fuse());
+        let mut lingered = pin!(self.lingered(&exhausted));
+        let mut anonymous_calls = 0;
+        loop {
+            let (request, respond) = tokio::select! {
+                biased;
+                accepted = http2.accept() => match accepted {
+                    Some(call) => call?,
+                    None => return Ok(()),
+                },
+                () = &mut closing => {
+                    http2.graceful_shutdown();
+                    continue;
+                }
+                () = &mut lingered => return Ok(()),
+                () = &mut dead => return Ok(()),
+            };
+            // The connection is not read while this waits for a password check.
+            self.start_call(request, respond).await;
+            if !self.admission.is_established() {
+                anonymous_calls += 1;
+                if anonymous_calls == ANONYMOUS_CALLS_MAX {
+                    http2.graceful_shutdown();
+                }
+            }
+        }
+    }
+
+    /// Completes when the client should send no new calls on this connection.
+    async fn closing(&self, exhausted: &CancellationToken) {
+        tokio::select! {
+            biased;
+            () = self.server.stop.cancelled() => {}
+            () = exhausted.cancelled() => {}
+        }
+    }
+
+    /// Completes when an anonymous connection that is no longer read has had time to send its responses.
+    async fn lingered(&self, exhausted: &CancellationToken) {
+        exhausted.cancelled().await;
+        sleep(LINGER).await;
+        if self.admission.is_established() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    async fn start_call(&self, mut request: Request<RecvStream>, mut respond: SendResponse<Chunk>) {
+        self.admission.note_request();
+        request.extensions_mut().insert(self.info.clone());
+        request.extensions_mut().insert(self.last_login.clone());
+        request.extensions_mut().insert(Arc::clone(&self.admission));
+        if let Err(refusal) = self.admit(&request).await {
+            // This fails only if the client has cancelled the call.
+            drop(respond.send_response(status_of(&refusal).into_http(), true));
+            return;
+        }
+        let (services, admission) = (self.server.services.clone(), Arc::clone(&self.admission));
+        let open_call = Arc::clone(&self.open_calls);
+        tokio::spawn(async move {
+            call::serve(services, request, respond, admission).await;
+            drop(open_call);
+        });
+    }
+
+    /// Decides whether a call may start. The first call with valid credentials establishes the connection; with authentication off,
+    /// any call does. Health checks never do, so they are answered even at the connection limit.
+    async fn admit(&self, request: &Request<RecvStream>) -> Result<(), Refusal> {
+        if request.headers().len() > HEADERS_MAX {
+            let text = format!("the request has more than {HEADERS_MAX} metadata entries");
+            return Err(Refusal::new(Reason::InvalidArgument, text));
+        }
+        if self.admission.is_established() {
+            return Ok(());
+        }
+        if is_health_check(request.uri().path()) {
+            if Arc::strong_count(&self.open_calls) > ANONYMOUS_OPEN_CALLS_MAX {
+                let text = "too many health checks are open on this connection: wait for one to finish";
+                return Err(Refusal::new(Reason::Overloaded, text));
+            }
+            return Ok(());
+        }
+        let Some(access) = &self.server.access else { return self.admission.establish(None) };
+        let caller = access.authenticate(request.headers(), request.extensions()).await?;
+        self.admission.establish(caller.user())
+    }
+}
+
+/// Pings a quiet client. Completes when the client has sent nothing in response.
+async fn keep_alive(mut pings: Option<PingPong>, admission: &Admission, options: &ServerOptions) {
+    loop {
+        let last_read = admission.last_read();
+        sleep_until(last_read + options.keep_alive_interval).await;
+        if admission.last_read() != last_read {
+            continue;
+        }
+        if let Some(pings) = &mut pings {
+            // `h2` sends no ping until the previous pong has been taken. Any received byte counts as an answer, so errors do not matter.
+            drop(poll_fn(|cx| pings.poll_pong(cx)).now_or_never());
+            drop(pings.send_ping(Ping::opaque()));
+        }
+        sleep(options.keep_alive_timeout).await;
+        if admission.last_read() == last_read {
+            return;
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! The body of a request, with a memory limit and a deadline.
+//!
+//! The call's task takes data out of `h2` as soon as it arrives, so that all of it is counted. The flow-control window reopens only
+//! when the service reads the data, so a slow service still slows its client down.
+
+use crate::net::{Admission, Charge};
+use bytes::Bytes;
+use h2::{FlowControl, RecvStream};
+use http_body::Frame;
+use quorate_types::{Reason, Refusal};
+use quorate_wire::status_of;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Sleep, sleep};
+use tonic::Status;
+
+/// Received bytes of one connection that are not decoded yet. Enough for 16 publishes of the largest size at the same time.
+pub(super) const UNREAD_BYTES_MAX: usize = 64 << 20;
+
+/// How long the node waits for the rest of a request. The largest publish, 4 MiB, takes this long at 70 kB/s.
+pub(super) const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Methods whose client may pause between messages for any length of time.
+const STREAMING_METHODS: [&str; 3] = [
+    "/quorate.v1.Publisher/PublishStream",
+    "/quorate.v1.Consumer/Consume",
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+];
+
+/// Smaller chunks are copied, because a chunk keeps the whole read buffer of `h2` allocated.
+const SHARED_CHUNK_BYTES_MIN: usize = 16 << 10;
+/// The memory that a chunk takes in the queue, apart from its data.
+const QUEUED_CHUNK_BYTES: usize = 96;
+
+enum Event {
+    Data(Bytes, Charge),
+    End,
+    /// Boxed to keep the queue's entries small.
+    Failed(Box<Status>),
+}
+
+/// Returns the body for the service, and the future that must run to fill it.
+pub(super) fn split(
+    mut stream: RecvStream,
+    method: &str,
+    admission: &Arc<Admission>,
+) -> (RequestBody, impl Future<Output = ()> + use<>) {
+    let (sender, events) = mpsc::unbounded_channel();
+    let body = RequestBody {
+        events,
+        flow_control: stream.flow_control().clone(),
+        is_streaming: STREAMING_METHODS.contains(&method),
+        has_ended: false,
+        deadline: None,
+        message: MessageProgress::default(),
+        partial_message: admission.charge_unread(0),
+        buffer_bytes: 0,
+        spare_buffer: admission.charge(0),
+    };
+    (body, receive(stream, sender, Arc::clone(admission)))
+}
+
+async fn receive(mut stream: RecvStream, events: mpsc::UnboundedSender<Event>, admission: Arc<Admission>) {
+    let last = loop {
+        let bytes = match stream.data().await {
+            Some(Ok(bytes)) => bytes,
+            Some(Err(error)) if error.reason() != Some(h2::Reason::NO_ERROR) => {
+                break Event::Failed(Box::new(error.into()));
+            }
+            Some(Err(_)) | None => break Event::End,
+        };
+        if admission.unread_bytes() + bytes.len() > UNREAD_BYTES_MAX {
+            let text = "too many requests are being sent on this connection at once: send fewer at a time";
+            break Event::Failed(Box::new(status_of(&Refusal::new(Reason::Overloaded, text))));
+        }
+        let charge = admission.charge_unread(bytes.len() + QUEUED_CHUNK_BYTES);
+        let bytes = if bytes.len() < SHARED_CHUNK_BYTES_MIN { Bytes::copy_from_slice(&bytes) } else { bytes };
+        if events.send(Event::Data(bytes, charge)).is_err() {
+            return;
+        }
+    };
+    // The service may have stopped reading.
+    drop(events.send(last));
+}
+
+pub(super) struct RequestBody {
+    events: mpsc::UnboundedReceiver<Event>,
+    flow_control: FlowControl,
+    is_streaming: bool,
+    has_ended: bool,
+    /// Starts when the service first has to wait for the rest of a message.
+    deadline: Option<Pin<Box<Sleep>>>,
+    message: MessageProgress,
+    /// The part of tonic's buffer that holds an incomplete message.
+    partial_message: Charge,
+    /// The size of tonic's buffer, which grows to the largest message and never shrinks.
+    buffer_bytes: usize,
+    /// The rest of tonic's buffer.
+    spare_buffer: Charge,
+}
+
+impl RequestBody {
+    /// Accounts for a chunk that is passed to the service.
+    fn pass_on(&mut self, chunk: &[u8]) {
+        // This fails only if the stream is closed, and then `h2` has reopened the window itself.
+        drop(self.flow_control.release_capacity(chunk.len()));
+        let buffered = self.message.received + chunk.len();
+        self.message.advance(chunk);
+        if self.is_streaming && self.message.received < buffered {
+            self.deadline = None;
+        }
+        self.buffer_bytes = self.buffer_bytes.max(buffered);
+        self.spare_buffer.set(self.buffer_bytes - self.message.received);
+        self.partial_message.set(self.message.received);
+    }
+
+    /// Ready when the service has waited too long for the rest of a request.
+    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
+        if self.is_streaming && self.message.received == 0 {
+            return Poll::Pending;
+        }
+        ready!(self.deadline.get_or_insert_with(|| Box::pin(sleep(RECEIVE_TIMEOUT))).as_mut().poll(cx));
+        let text = format!("the request was not complete after {RECEIVE_TIMEOUT:?}: send it again");
+        Poll::Ready(status_of(&Refusal::new(Reason::Unavailable, text)))
+    }
+}
+
+impl http_body::Body for RequestBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        let error = match self.events.poll_recv(cx) {
+            Poll::Ready(Some(Event::Data(bytes, charge))) => {
+                drop(charge);
+                self.pass_on(&bytes);
+                return Poll::Ready(Some(Ok(Frame::data(bytes))));
+            }
+            Poll::Ready(Some(Event::End)) => None,
+            Poll::Ready(Some(Event::Failed(status))) => Some(*status),
+            Poll::Ready(None) => Some(Status::cancelled("the call has ended")),
+            Poll::Pending => Some(ready!(self.poll_deadline(cx))),
+        };
+        self.has_ended = true;
+        Poll::Ready(error.map(Err))
+    }
+}
+
+/// A gRPC message starts with a compression flag and its length in four bytes.
+const PREFIX_BYTES: usize = 5;
+
+/// Finds the boundaries of the gRPC messages in a body.
+#[derive(Default)]
+struct MessageProgress {
+    prefix: [u8; PREFIX_BYTES],
+    /// Bytes of the current message so far, including its prefix. 0 between messages.
+    received: usize,
+}
+
+impl MessageProgress {
+    fn advance(&mut self, mut chunk: &[u8]) {
+        while let Some(first) = chunk.first() {
+            let count = match self.prefix.get_mut(self.received) {
+                Some(byte) => {
+                    *byte = *first;
+                    1
+                }
+                None => chunk.len().min(self.total() - self.received),
+            };
+            self.received += count;
+            chunk = &chunk[count..];
+            if self.received >= PREFIX_BYTES && self.received == self.total() {
+                self.received = 0;
+            }
+        }
+    }
+
+    /// The size of the current message with its prefix, once the prefix is complete.
+    fn total(&self) -> usize {
+        let [_, length @ ..] = self.prefix;
+        PREFIX_BYTES.saturating_add(u32::from_be_bytes(length) as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_boundaries_are_found_however_the_body_is_cut() {
+        let body = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x02d";
+        for size in 1..=body.len() {
+            let mut progress = MessageProgress::default();
+            body.chunks(size).for_each(|chunk| progress.advance(chunk));
+            assert_eq!(progress.received, 6, "chunks of {size} bytes");
+            progress.advance(b"e");
+            assert_eq!(progress.received, 0, "chunks of {size} bytes");
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Hostile clients, with and without credentials: they get no access, cost bounded memory, and other clients are still served.
+
+use crate::access::{CLERK, expect, nothing_more, start};
+use crate::harness::{Authority, Cluster, DEFAULT_GROUP, PATIENCE, get, run, until};
+use anyhow::{Context, Result, ensure};
+use futures::future::join_all;
+use quorate_client::v1::admin_client::AdminClient;
+use quorate_client::v1::cluster_client::ClusterClient;
+use quorate_client::v1::reader_client::ReaderClient;
+use quorate_client::v1::requests_client::RequestsClient;
+use quorate_client::v1::{self, backup_client::BackupClient};
+use quorate_client::{ConsumerOptions, Message, PublisherOptions, Reason};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Streaming};
+
+/// An HTTP/2 frame that claims `length` bytes, whatever the size of its payload.
+fn frame(kind: u8, flags: u8, stream: u32, length: usize, payload: &[u8]) -> Vec<u8> {
+    [&length.to_be_bytes()[size_of::<usize>() - 3..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// A client without credentials that opens health checks and sends the beginning of a large message on each.
+fn unfinished_health_checks() -> Vec<u8> {
+    let path = "/grpc.health.v1.Health/Check";
+    // HPACK for `:method: POST`, `:scheme: http` and a `:path` of 28 bytes.
+    let headers = [b"\x83\x86\x04\x1c", path.as_bytes()].concat();
+    let message = [&b"\0\0\x40\0\0"[..], &[0; 16_000]].concat();
+    let mut bytes = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, 0, &[])].concat();
+    for stream in (1..100).step_by(2) {
+        bytes.extend(frame(1, 4, stream, headers.len(), &headers));
+        bytes.extend(frame(0, 0, stream, message.len(), &message));
+    }
+    bytes
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connection_without_credentials_holds_at_most_64_kib() -> Result<()> {
+    const CONNECTIONS: u64 = 200;
+    let cluster = start(1, nothing_more).await?;
+    let (node, attack) = (&cluster.nodes[0], unfinished_health_checks());
+    let before = node.resident_bytes()?;
+    let attackers = (0..CONNECTIONS).map(async |_| {
+        let mut socket = TcpStream::connect(("127.0.0.1", node.ports.client)).await?;
+        // The node may close the connection at any byte.
+        drop(timeout(PATIENCE, socket.write_all(&attack)).await);
+        anyhow::Ok(socket)
+    });
+    let held = join_all(attackers).await.into_iter().collect::<Result<Vec<_>>>()?;
+    cluster.client(0)?.status().await?;
+    let grown = node.resident_bytes()?.saturating_sub(before);
+    ensure!(grown < CONNECTIONS * (64 << 10), "{CONNECTIONS} connections took {grown} bytes");
+    drop(held);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn silent_connections_do_not_lock_clients_out() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    let authority = Authority::new(cluster.directory()?, "ca")?;
+    let certificate = authority.issue("node", 2090)?;
+    cluster.options = authority.trusted(None)?;
+    let node = &mut cluster.nodes[0];
+    // Each port then has room for 64 connections.
+    node.files_max = Some(256);
+    node.arguments.push(format!("--tls-client-cert={}", certificate.cert.display()));
+    node.arguments.push(format!("--tls-client-key={}", certificate.key.display()));
+    node.start()?;
+    cluster.wait_ready().await?;
+    let ports = cluster.nodes[0].ports;
+    let mut silent = Vec::new();
+    for port in [ports.client, ports.http].repeat(100) {
+        silent.push(TcpStream::connect(("127.0.0.1", port)).await?);
+    }
+    // These calls are not retried, so they cannot outwait the silent connections.
+    ClusterClient::new(channel(&cluster)?).status(v1::StatusRequest::default()).await?;
+    quorate_wire::ping(channel(&cluster)?).await?;
+    ensure!(get(ports.http, "/readyz").await?.0 == 200);
+    drop(silent);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_with_auth_does_not_start_without_peer_certificates() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let data = directory.path().display().to_string();
+    let ended = run(&["serve", "--auth", "--insecure", "--data-dir", &data]).await?;
+    ensure!(ended.code == Some(2) && ended.stderr.contains("tls.peer_cert"), "{ended:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn administering_some_names_does_not_permit_acts_on_the_whole_namespace() -> Result<()> {
+    let cluster = start(1, nothing_more).await?;
+    let clerk = cluster.clerk(&[(&["administer"], "orders.#")]).await?;
+    expect(Reason::PermissionDenied, clerk.delete_namespace("default").await)?;
+    expect(Reason::PermissionDenied, clerk.create_namespace("default", 1).await)?;
+    let restore = as_clerk(v1::BeginRestoreRequest::default());
+    let refused = BackupClient::new(channel(&cluster)?).begin_restore(restore).await;
+    ensure!(matches!(&refused, Err(status) if status.code() == Code::PermissionDenied), "{refused:?}");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn read_backup_and_inbox_streams_end_when_their_user_loses_access() -> Result<()> {
+    let cluster = start(1, nothing_more).await?;
+    cluster.topic("orders").await?;
+    let clerk = cluster.clerk(&[(&["publish"], "orders")]).await?;
+    let admin = cluster.client(0)?;
+    let everything = |permissions: &[&str]| {
+        let permissions = permissions.iter().map(ToString::to_string).collect();
+        vec![v1::Grant { permissions, namespace: "*".to_owned(), names: "#".to_owned() }]
+    };
+    admin.put_role("clerk", everything(&["consume", "administer"])).await?;
+    // More than the flow-control window of a stream, so that the node still has messages to send when the role changes.
+    let publisher = admin.publisher(PublisherOptions::default());
+    for _ in 0..24 {
+        publisher.publish("orders", Message::new(vec![0; 900_000])).await?;
+    }
+    let read = as_clerk(v1::ReadRequest { topic: "orders".to_owned(), ..Default::default() });
+    let read = ReaderClient::new(channel(&cluster)?).read(read).await?.into_inner();
+    let mut backup = BackupClient::new(channel(&cluster)?).max_decoding_message_size(usize::MAX);
+    let copy = backup.copy(as_clerk(v1::CopyRequest::default())).await?.into_inner();
+    let inbox = as_clerk(v1::OpenInboxRequest { token: vec![7; 16].into() });
+    let inbox = RequestsClient::new(channel(&cluster)?).open_inbox(inbox).await?.into_inner();
+
+    admin.put_role("clerk", everything(&["publish"])).await?;
+    until("the role to change", async || {
+        expect(Reason::PermissionDenied, clerk.consume("nothing", ConsumerOptions::default()).await)
+    })
+    .await?;
+    ensure!(final_code(read).await? == Code::PermissionDenied);
+    ensure!(final_code(copy).await? == Code::PermissionDenied);
+    admin.change_password("clerk", Some(&CLERK.to_uppercase())).await?;
+    ensure!(final_code(inbox).await? == Code::Unauthenticated);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn huge_name_is_not_echoed_to_the_client_or_the_log() -> Result<()> {
+    let cluster = start(1, nothing_more).await?;
+    cluster.clerk(&[(&["publish"], "orders")]).await?;
+    let request = as_clerk(v1::DeleteTopicRequest { topic: "x".repeat(1 << 20), ..Default::default() });
+    let refused = AdminClient::new(channel(&cluster)?).delete_topic(request).await;
+    ensure!(matches!(&refused, Err(status) if status.code() == Code::PermissionDenied), "{refused:?}");
+    ensure!(cluster.nodes[0].log().len() < 1 << 20);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_still_forward_cluster_commands_with_auth() -> Result<()> {
+    let cluster = start(3, nothing_more).await?;
+    let (leader, follower) = (cluster.leader().await?, cluster.followers().await?[0]);
+    let through_follower = cluster.client_of(follower)?;
+    until("the leader to hand over", async || {
+        through_follower.transfer_leader(DEFAULT_GROUP, None).await?;
+        ensure!(cluster.leader().await? != leader);
+        Ok(())
+    })
+    .await?;
+    cluster.finish().await
+}
+
+/// A new connection to the first node.
+fn channel(cluster: &Cluster) -> Result<Channel> {
+    Ok(cluster.options.connect.channel(&cluster.nodes[0].address(), &cluster.options.channel)?)
+}
+
+fn as_clerk<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    // The user and the password of the clerk, in base64.
+    let credentials = MetadataValue::from_static("Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=");
+    request.metadata_mut().insert("authorization", credentials);
+    request
+}
+
+/// Reads a stream to its end, and returns its status code.
+async fn final_code<T>(mut stream: Streaming<T>) -> Result<Code> {
+    loop {
+        match timeout(PATIENCE, stream.message()).await.context("the stream stays open")? {
+            Ok(Some(_)) => {}
+            Ok(None) => return Ok(Code::Ok),
+            Err(status) => return Ok(status.code()),
+        }
+    }
+}
