@@ -31,18 +31,20 @@ The content hash of each shard is printed: `quorate restore` prints the same, co
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BackupArgs {
-    /// The namespaces [default: the one of --namespace].
+    /// Namespaces to back up [default: the value of --namespace].
     namespaces: Vec<String>,
-    /// All namespaces.
+    /// Back up all namespaces.
     #[arg(long, conflicts_with = "namespaces")]
     all: bool,
-    /// Copy one replica as it is, also when no majority answers.
+    /// Copy a single replica, even if no majority is available.
     ///
-    /// For a cluster that has lost most of its nodes. The newest messages and acks may be missing, more so if the node was restarted
-    /// since. `quorate cluster recover` brings back everything that the disk of a node has.
+    /// Use this when a cluster has lost most of its nodes. The newest messages and acks may be missing, especially if
+    /// the node has restarted. `quorate cluster recover` restores everything that is on the disk of a node.
     #[arg(long)]
     from_replica: bool,
-    /// Where to; `-` is standard output. A file appears when all of it is on the disk.
+    /// Output file, or `-` for standard output.
+    ///
+    /// The file appears only after the whole backup is on disk.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
     #[command(flatten)]

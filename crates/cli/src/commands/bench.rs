@@ -32,52 +32,56 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BenchArgs {
-    /// Measure this cluster.
+    /// Measure the running cluster at these addresses.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', conflicts_with_all = ["cluster", "idle", "dir"])]
     nodes: Vec<String>,
-    /// Start a throw-away cluster of three nodes and measure it (the default).
+    /// Start and measure a temporary three-node cluster (the default).
     #[arg(long)]
     cluster: bool,
-    /// Where the throw-away cluster keeps its data; default: the system's temporary directory.
+    /// Data directory of the temporary cluster [default: the system's temporary directory].
     #[arg(long, value_name = "PATH")]
     dir: Option<PathBuf>,
-    /// Measure what a fresh cluster costs that does nothing, and how fast a node starts.
+    /// Measure the startup time and resource use of an idle cluster.
     #[arg(long, conflicts_with_all = ["messages", "producers", "consumers"])]
     idle: bool,
-    /// Find the peak of these settings, then offer ten times as much for so long, by ten times as many publishers, and tell how much
-    /// got through and how much memory the nodes used.
+    /// Offer ten times the peak load for this long.
+    ///
+    /// First finds the peak throughput of the other settings. Then uses ten times as many publishers, and reports the
+    /// throughput and the memory use of the nodes.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, conflicts_with_all = ["idle", "messages", "rate"])]
     overload: Option<Duration>,
-    /// Publishers, each with a session of its own.
+    /// Number of publishers, each with its own session.
     #[arg(long, value_name = "N", default_value_t = 1)]
     producers: u32,
-    /// Unconfirmed messages of each publisher; 1 waits for each confirm.
+    /// Maximum unconfirmed messages per publisher; 1 waits for each confirm.
     #[arg(long, value_name = "N", default_value_t = 4096)]
     window: u32,
-    /// Bytes of a message, at least 16.
+    /// Message size in bytes, at least 16.
     #[arg(long, value_name = "BYTES", default_value_t = 256)]
     message_bytes: usize,
-    /// How long to publish, or to watch when idle.
+    /// How long to publish, or to watch with --idle.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = humantime::parse_duration)]
     duration: Duration,
-    /// How many messages to publish, whatever it takes.
+    /// Publish this many messages, however long it takes.
     #[arg(long, value_name = "N", conflicts_with = "duration")]
     messages: Option<u64>,
-    /// Publish at this rate whether or not the cluster keeps up, and measure latency from when each message was due; default:
-    /// as fast as the windows allow.
+    /// Publish this many messages per second [default: as fast as possible].
+    ///
+    /// The rate is kept even if the cluster falls behind. Latency is measured from the time when each message was due.
     #[arg(long, value_name = "PER SECOND", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Spread the messages over so many topics.
+    /// Number of topics to spread the messages over.
     #[arg(long, value_name = "N", default_value_t = 1)]
     topics: u32,
-    /// Subscriptions of each topic, each of which gets every message: more than one is fan-out, and without consumers they
-    /// hold a backlog; default: 1 where there are consumers, else none.
+    /// Subscriptions per topic [default: 1 with consumers, otherwise 0].
+    ///
+    /// Each subscription receives every message. Subscriptions without consumers build up a backlog.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     subscriptions: Option<u32>,
-    /// Consumers of each subscription; 0 measures publishing alone.
+    /// Consumers per subscription; 0 measures only publishing.
     #[arg(long, value_name = "N", default_value_t = 0)]
     consumers: u32,
-    /// What each consumer may hold unsettled.
+    /// Maximum unsettled messages per consumer.
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     credit: u32,
     #[command(flatten)]

@@ -33,53 +33,55 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Show the nodes, the replicated logs, who leads and who lags, what is wrong and what to do.
+    /// Show nodes, leaders, replication lag and any problems.
     Status {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Wait until a node that was started with `quorate serve --join` has come in and serves.
+    /// Wait until a node started with `serve --join` is serving.
     Join {
-        /// Its id.
+        /// Id of the new node.
         node: u64,
         #[command(flatten)]
         patience: Patience,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Have everything of a node go to others, then forget it. Refused where too few would be left.
+    /// Move a node's replicas to other nodes, then remove it.
+    ///
+    /// Refused if too few nodes would remain.
     Remove {
-        /// Its id.
+        /// Id of the node to remove.
         node: u64,
         #[command(flatten)]
         patience: Patience,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Remove a node that is lost, after the one that takes its place has come in.
+    /// Remove a lost node after its replacement has joined.
     Replace {
-        /// The id of the lost one.
+        /// Id of the lost node.
         lost: u64,
-        /// The id of the new one, started with `quorate serve --join`.
+        /// Id of the new node, started with `quorate serve --join`.
         new: u64,
         #[command(flatten)]
         patience: Patience,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Continue with the data of one node after most disks were lost.
+    /// Continue with one node's data after most disks were lost.
     Recover(recover::RecoverArgs),
-    /// Have the leader of a group hand over.
+    /// Move the leadership of a group to another node.
     TransferLeader {
-        /// The group, as `status` lists it.
+        /// Group number, as shown by `cluster status`.
         group: u64,
-        /// To this node [default: the one that has most].
+        /// The new leader [default: the most up-to-date node].
         #[arg(long, value_name = "ID")]
         to: Option<u64>,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Spread the leaders over the nodes, and wait until the replicas are spread, too.
+    /// Spread leaders and replicas evenly over the nodes.
     Rebalance {
         #[command(flatten)]
         patience: Patience,
@@ -97,7 +99,7 @@ enum ClusterCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Let a node serve that was drained; a restart does that by itself.
+    /// Let a drained node serve again without restarting it.
     Undrain {
         #[command(flatten)]
         which: Which,
@@ -110,9 +112,11 @@ enum ClusterCommand {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Which {
-    /// Its id.
+    /// Id of the node.
     node: Option<u64>,
-    /// The node at the first of the addresses to ask: by default the one on this machine.
+    /// Use the node at the first address of --nodes.
+    ///
+    /// By default, that is the node on this machine.
     #[arg(long)]
     local: bool,
 }
@@ -120,7 +124,7 @@ struct Which {
 /// How long something that goes on by itself is waited for.
 #[derive(Args, Clone, Copy, Debug)]
 struct Patience {
-    /// How long to wait. It goes on after that, too.
+    /// How long to wait; the operation continues after that.
     #[arg(long = "wait", value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
     wait: Duration,
 }

@@ -33,34 +33,38 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ConsumeArgs {
-    /// The subscription.
+    /// Subscription to consume from.
     subscription: String,
-    /// Stop after so many messages. No others are sent, but so many by each shard where there are several.
+    /// Stop after this many messages.
+    ///
+    /// The cluster sends no more than this number. In a namespace with several shards, each shard sends up to this
+    /// number.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Stop when nothing came for so long.
+    /// Stop when no message arrives for this long.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     idle: Option<Duration>,
-    /// Take nothing: show what is ready, in its order, and what comes behind it. No attempt is used up. What returns to a place before
-    /// the last one that was shown is not shown.
+    /// Show ready messages and leave them in the queue.
+    ///
+    /// No delivery attempt is counted. A message that returns to a position before the last one shown is skipped.
     #[arg(long)]
     no_ack: bool,
-    /// Nack instead: each is delivered again, after the subscription's backoff.
+    /// Nack each message, so that it is redelivered after the backoff.
     #[arg(long, conflicts_with_all = ["no_ack", "reject"])]
     nack: bool,
-    /// Reject instead: each message becomes a dead letter.
+    /// Reject each message, so that it becomes a dead letter.
     #[arg(long, conflicts_with = "no_ack")]
     reject: bool,
-    /// Reply with this content to each message that asks for a reply, then settle it.
+    /// Send this reply to each request before settling it.
     #[arg(long, value_name = "CONTENT", conflicts_with = "no_ack")]
     reply_with: Option<String>,
-    /// Print the payload only.
+    /// Print only the payload.
     #[arg(long)]
     raw: bool,
-    /// How many messages to hold unsettled at most.
+    /// Maximum number of unsettled messages to hold.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     credit: u32,
-    /// Consumers of a higher priority come first.
+    /// Consumer priority; higher priorities receive messages first.
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     priority: i32,
     #[command(flatten)]

@@ -36,7 +36,9 @@ Examples:
 pub(crate) struct RedriveArgs {
     #[command(flatten)]
     letters: Letters,
-    /// Return messages that wait in a subscription of a dead-letter topic to the subscriptions that gave them up.
+    /// Return messages from a dead-letter topic to their original subscriptions.
+    ///
+    /// SUBSCRIPTION is a subscription of the dead-letter topic.
     #[arg(long)]
     to_origin: bool,
 }
@@ -51,25 +53,26 @@ pub(crate) struct DiscardArgs {
 /// Which dead letters.
 #[derive(Args, Debug)]
 struct Letters {
-    /// The subscription.
+    /// Subscription that holds the dead letters.
     subscription: String,
-    /// Only dead letters with this number, as 17 or 20-29; may be given more than once. Requires --shard if the namespace
-    /// has several shards. With --to-origin: positions.
+    /// Only these dead letters, such as 17 or 20-29; may be repeated.
+    ///
+    /// Requires --shard if the namespace has several shards. With --to-origin, the numbers are positions.
     #[arg(long, value_name = "N", value_parser = numbers)]
     number: Vec<(u64, u64)>,
-    /// Only those that died for this reason: rejected, max_attempts, expired or backlog_full.
+    /// Only this reason: rejected, max_attempts, expired or backlog_full.
     #[arg(long)]
     reason: Option<String>,
-    /// Only messages of this topic.
+    /// Only messages from this topic.
     #[arg(long)]
     topic: Option<String>,
-    /// Only messages whose subject matches.
+    /// Only messages whose subject matches this filter.
     #[arg(long, value_name = "FILTER", value_parser = filter)]
     subject: Option<Filter>,
-    /// At most N messages, the oldest dead letters first.
+    /// At most N messages, oldest first.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// Only show which messages these are.
+    /// Show the selected messages without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

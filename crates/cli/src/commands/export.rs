@@ -30,22 +30,24 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ExportArgs {
-    /// The topic.
+    /// Topic to export.
     #[arg(required_unless_present = "subscription")]
     topic: Option<String>,
-    /// What is unsettled in this subscription instead, in its order.
+    /// Export the unsettled messages of this subscription instead.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["topic", "offset", "time"])]
     subscription: Option<String>,
-    /// Begin at this offset, or the first one kept after it. Of a topic that is spread: with --shard.
+    /// Start at this offset, or the next retained one.
+    ///
+    /// Requires --shard if the topic is spread over several shards.
     #[arg(long, value_name = "N", conflicts_with = "time")]
     offset: Option<u64>,
-    /// Begin with the first message stored at this time or later: RFC 3339, or milliseconds since 1970.
+    /// Start at this time (RFC 3339, or milliseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     time: Option<Millis>,
-    /// At most N messages.
+    /// Export at most N messages.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// Where to; `-` is standard output. Lines are added to a file that is there.
+    /// File to append to, or `-` for standard output.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
     #[command(flatten)]

@@ -19,7 +19,7 @@ const ANSWER_BYTES_MAX: u64 = 4096;
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HealthArgs {
-    /// The page to ask.
+    /// URL of the health endpoint.
     #[arg(
         long,
         value_name = "URL",
@@ -27,7 +27,7 @@ pub(crate) struct HealthArgs {
         default_value = "http://127.0.0.1:7431/readyz"
     )]
     url: String,
-    /// A node that takes longer to answer is not healthy.
+    /// How long to wait for an answer.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = humantime::parse_duration)]
     timeout: Duration,
 }

@@ -43,18 +43,18 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ImportArgs {
-    /// Where to.
+    /// Topic to publish to.
     topic: String,
-    /// As this producer; the same for a repeat of the same lines, and only for that.
+    /// Producer name; reuse it only to repeat the same import.
     #[arg(long, value_name = "NAME")]
     producer: String,
-    /// How long the producer is remembered: a repeat stores nothing again until then.
+    /// How long a repeated import is recognized.
     #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = humantime::parse_duration)]
     expiry: Duration,
-    /// The lines; `-` is standard input.
+    /// Input file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
-    /// Where lines go that are not stored because one was refused [default: PRODUCER.rest.jsonl].
+    /// File for the remaining lines if one is refused [default: PRODUCER.rest.jsonl].
     #[arg(long, value_name = "PATH")]
     rest: Option<PathBuf>,
     #[command(flatten)]

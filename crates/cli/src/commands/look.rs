@@ -12,18 +12,18 @@ use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
 pub(crate) struct PeekArgs {
-    /// The subscription.
+    /// Subscription to look into.
     subscription: String,
-    /// Begin at this position; they are counted on each shard.
+    /// Start at this position; each shard counts its own positions.
     #[arg(long, value_name = "N", default_value_t = 0)]
     position: u64,
-    /// At most N messages of each shard.
+    /// Show at most N messages per shard.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: u64,
-    /// Only messages in this state; may be given more than once.
+    /// Only messages in this state; may be repeated.
     #[arg(long, value_enum)]
     state: Vec<State>,
-    /// Wait until the replica that answers has everything that was confirmed before.
+    /// Include everything that was confirmed before this command started.
     #[arg(long)]
     linearizable: bool,
     #[command(flatten)]
@@ -32,11 +32,13 @@ pub(crate) struct PeekArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct TraceArgs {
-    /// The topic.
+    /// Topic of the message.
     topic: String,
-    /// The message's offset, as its receipt says it. Of a topic that is spread over shards: with --shard.
+    /// Offset of the message, as printed by `publish`.
+    ///
+    /// Requires --shard if the topic is spread over several shards.
     offset: u64,
-    /// Wait until the replica that answers has everything that was confirmed before.
+    /// Include everything that was confirmed before this command started.
     #[arg(long)]
     linearizable: bool,
     #[command(flatten)]
@@ -46,13 +48,13 @@ pub(crate) struct TraceArgs {
 /// How a message is unsettled.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum State {
-    /// It waits for a consumer.
+    /// Waiting for a consumer.
     Ready,
-    /// A consumer has it.
+    /// Held by a consumer.
     Leased,
-    /// It waits for its time.
+    /// Waiting for its delivery time.
     Delayed,
-    /// It is a dead letter. Cannot be combined with other states.
+    /// A dead letter; cannot be combined with other states.
     Dead,
 }
 

@@ -37,17 +37,17 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct MoveArgs {
-    /// The subscription to take messages from.
+    /// Subscription to take messages from.
     subscription: String,
-    /// The topic to publish them to.
+    /// Topic to publish the messages to.
     topic: String,
-    /// Stop after so many messages.
+    /// Stop after this many messages.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Stop when nothing came for so long.
+    /// Stop when no message arrives for this long.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     idle: Option<Duration>,
-    /// How many messages to work on at a time at most.
+    /// Maximum number of messages in progress.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     credit: u32,
     #[command(flatten)]

@@ -26,12 +26,16 @@ pub(crate) struct NamespaceArgs {
 
 #[derive(Debug, Subcommand)]
 enum NamespaceCommand {
-    /// Create a namespace. There already with the same settings: done.
+    /// Create a namespace.
+    ///
+    /// Does nothing if the namespace already exists with the same settings.
     Create {
-        /// Its name.
+        /// Name of the namespace.
         name: String,
-        /// How many replicated logs share its load, 1 to 16. Fixed for its life: order and atomicity hold within one. A topic lies on
-        /// one of them, or on all by key (quorate topic create --spread).
+        /// Number of shards (replicated logs), from 1 to 16.
+        ///
+        /// The number cannot be changed later. Ordering and atomicity apply within one shard. A topic is stored on one
+        /// shard, or on all of them by key (`quorate topic create --spread`).
         #[arg(long, value_name = "COUNT", default_value_t = 1)]
         shards: u32,
         #[command(flatten)]
@@ -42,9 +46,9 @@ enum NamespaceCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Delete an empty namespace, or one whose restore broke off.
+    /// Delete a namespace that is empty or whose restore failed.
     Delete {
-        /// Its name.
+        /// Name of the namespace.
         name: String,
         #[command(flatten)]
         client: ClientArgs,

@@ -32,16 +32,18 @@ enum ProducerCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show a producer: how far it is, and until when it is remembered.
+    /// Show a producer's last sequence number and expiry time.
     Show {
-        /// Its name.
+        /// Name of the producer.
         producer: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Delete a producer: what it published is not known any more, and whoever has it open is refused.
+    /// Delete a producer and forget its sequence numbers.
+    ///
+    /// Clients that have the producer open are refused.
     Delete {
-        /// Its name.
+        /// Name of the producer.
         producer: String,
         #[command(flatten)]
         client: ClientArgs,

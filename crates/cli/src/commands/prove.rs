@@ -34,35 +34,40 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ProveArgs {
-    /// How long to publish, and to do harm.
+    /// How long to publish and inject faults.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = humantime::parse_duration)]
     duration: Duration,
-    /// Decides which nodes are hit, when and how; printed when it is not given.
+    /// Seed that determines the faults [default: random].
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Audit this cluster, without killing anything.
+    /// Check the running cluster at these addresses, without injecting faults.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', conflicts_with_all = ["seed", "dir"])]
     nodes: Vec<String>,
-    /// Also let workers (processes) move each message to another topic, each with its ack in one commit, and kill them at
-    /// random: every confirmed message must come out exactly once.
+    /// Also check that workers move each message exactly once.
+    ///
+    /// Worker processes publish each message to another topic and ack it in the same commit. They are killed at random.
     #[arg(long)]
     exactly_once: bool,
-    /// Publishers, each with a client and a session of its own.
+    /// Number of publishers, each with its own client and session.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     publishers: u32,
-    /// Messages a second, over all publishers.
+    /// Messages per second, over all publishers.
     #[arg(long, value_name = "N", default_value_t = 2_000)]
     rate: u32,
-    /// Bytes of a message.
+    /// Message size in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 256)]
     message_bytes: usize,
-    /// Spread the topic over so many shards of a namespace of its own, 1 to 16.
+    /// Number of shards to spread the topic over, up to 16.
+    ///
+    /// With more than one shard, the test creates its own namespace.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
     shards: u32,
-    /// Where the cluster keeps its data; default: the system's temporary directory.
+    /// Data directory of the temporary cluster [default: the system's temporary directory].
     #[arg(long, value_name = "PATH")]
     dir: Option<PathBuf>,
-    /// Keep data and logs also when all is well (of a running cluster: the topic).
+    /// Keep the data and logs after a successful run.
+    ///
+    /// With --nodes, keeps the topic.
     #[arg(long)]
     keep: bool,
     #[command(flatten)]

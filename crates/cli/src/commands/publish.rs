@@ -41,9 +41,9 @@ when it comes again. Of two that publish as the same producer, the one that bega
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PublishArgs {
-    /// Where to.
+    /// Topic to publish to.
     topic: String,
-    /// The content. Without it and without --file, each line of standard input is a message.
+    /// Message content [default: one message per line of standard input].
     #[arg(conflicts_with = "file")]
     message: Option<String>,
     /// Publish the content of this file as one message.
@@ -55,41 +55,47 @@ pub(crate) struct PublishArgs {
     /// Routing key: words separated by dots.
     #[arg(long, short, default_value = "")]
     subject: String,
-    /// What the message is about.
+    /// Message key, used for ordering, sharding and compaction.
     #[arg(long, short, default_value = "")]
     key: String,
-    /// A header, NAME=VALUE; may be given more than once.
+    /// Header as NAME=VALUE; may be repeated.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// Your own id of the message, which must be the only one. A topic with a window of message ids does not store it again.
+    /// Id for detecting duplicates; only for a single message.
+    ///
+    /// A topic with --message-id-window stores a message with the same id only once.
     #[arg(long, value_name = "ID", default_value = "")]
     message_id: String,
-    /// Of no use any more when it has waited for so long: it expires.
+    /// Expire the message if it waits longer than this.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     ttl: Option<Duration>,
-    /// Deliver it so long after it was stored.
+    /// Delay delivery by this long.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     delay: Option<Duration>,
-    /// Deliver it at this time: RFC 3339, or milliseconds since 1970.
+    /// Deliver at this time (RFC 3339, or milliseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     deliver_at: Option<Millis>,
-    /// For subscriptions with priorities: 0 to 9, the higher comes first.
+    /// Priority from 0 to 9; higher priorities are delivered first.
+    ///
+    /// Applies only to subscriptions that were created with --priorities.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=9))]
     priority: u8,
-    /// Publish as this producer: a number that was used before is not stored again.
+    /// Publish as this producer, which stores each sequence number once.
     #[arg(long, value_name = "NAME")]
     producer: Option<String>,
-    /// The producer's number of the (first) message; further ones count on from it. Without it: the next number.
+    /// Sequence number of the first message [default: the producer's next number].
     #[arg(long, value_name = "N", requires = "producer", value_parser = clap::value_parser!(u64).range(1..))]
     sequence: Option<u64>,
-    /// How long the producer is remembered after its last message, when it publishes nothing.
+    /// How long the cluster remembers an idle producer.
     #[arg(long, value_name = "DURATION", requires = "producer", default_value = "7d",
           value_parser = humantime::parse_duration)]
     expiry: Duration,
-    /// Refuse what no subscription would get (UNROUTABLE), instead of storing it for nobody.
+    /// Fail with UNROUTABLE if no subscription would receive the message.
     #[arg(long)]
     mandatory: bool,
-    /// Begin a trace with each message, by which nodes that tell a collector follow it (quorate serve --trace-collector).
+    /// Start a trace for each message.
+    ///
+    /// Nodes that run with --trace-collector report the trace.
     #[arg(long)]
     trace: bool,
     #[command(flatten)]

@@ -27,17 +27,17 @@ pub(crate) struct QuotaArgs {
 
 #[derive(Debug, Subcommand)]
 enum QuotaCommand {
-    /// Set a quota, or replace it as a whole.
+    /// Create or replace a quota.
     Set {
         #[command(flatten)]
         of: OfArgs,
-        /// Messages that may be published in a second.
+        /// Maximum messages published per second.
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
         messages_per_second: Option<u64>,
-        /// Bytes that may be published in a second.
+        /// Maximum bytes published per second.
         #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
         bytes_per_second: Option<u64>,
-        /// Streams of publishers and consumers that may be open.
+        /// Maximum number of open publisher and consumer streams.
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
         streams_max: Option<u32>,
         #[command(flatten)]
@@ -48,7 +48,7 @@ enum QuotaCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Take a quota away.
+    /// Delete a quota.
     Delete {
         #[command(flatten)]
         of: OfArgs,
@@ -61,10 +61,10 @@ enum QuotaCommand {
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 struct OfArgs {
-    /// Of all that goes to this namespace.
+    /// Namespace that the quota applies to.
     #[arg(long, value_name = "NAME")]
     of_namespace: Option<String>,
-    /// Of all that comes from this user.
+    /// User that the quota applies to.
     #[arg(long, value_name = "NAME")]
     of_user: Option<String>,
 }

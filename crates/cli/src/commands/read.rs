@@ -25,27 +25,31 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ReadArgs {
-    /// The topic.
+    /// Topic to read.
     topic: String,
-    /// Begin at this offset, or the first one kept after it. Of a topic that is spread: with --shard.
+    /// Start at this offset, or the next retained one.
+    ///
+    /// Requires --shard if the topic is spread over several shards.
     #[arg(long, value_name = "N", group = "from")]
     offset: Option<u64>,
-    /// Begin with the first message stored at this time or later: RFC 3339, or milliseconds since 1970.
+    /// Start at this time (RFC 3339, or milliseconds since 1970).
     #[arg(long, value_name = "TIME", group = "from", value_parser = time::parse)]
     time: Option<Millis>,
-    /// The newest N messages; of a topic that is spread over shards, of each.
+    /// Only the newest N messages of each shard.
     #[arg(long, value_name = "N", group = "from")]
     last: Option<u64>,
-    /// Only messages with this key. With --last: those of the newest N that have it.
+    /// Only messages with this key.
+    ///
+    /// With --last, searches only the newest N messages.
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// At most N messages.
+    /// Print at most N messages.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// Wait until the replica that answers has everything that was confirmed before.
+    /// Include everything that was confirmed before this command started.
     #[arg(long)]
     linearizable: bool,
-    /// Print the payload only.
+    /// Print only the payload.
     #[arg(long)]
     raw: bool,
     #[command(flatten)]

@@ -20,9 +20,9 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RequestArgs {
-    /// Where to.
+    /// Topic to publish the request to.
     topic: String,
-    /// The content.
+    /// Content of the request.
     message: String,
     /// Routing key: words separated by dots.
     #[arg(long, short, default_value = "")]

@@ -25,10 +25,10 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RestoreArgs {
-    /// The namespaces, NAME or NAME=NEW-NAME [default: all that are in the backup].
+    /// Namespaces to restore, as NAME or NAME=NEW-NAME [default: all].
     #[arg(value_name = "NAME[=NEW]", value_parser = renamed)]
     namespaces: Vec<(String, String)>,
-    /// The backup; `-` is standard input.
+    /// Backup file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
     #[command(flatten)]

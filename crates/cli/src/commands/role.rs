@@ -30,31 +30,33 @@ pub(crate) struct RoleArgs {
 
 #[derive(Debug, Subcommand)]
 enum RoleCommand {
-    /// Create a role, or replace what it permits: for what is open, too.
+    /// Create a role, or replace its grants.
+    ///
+    /// The change also applies to open streams.
     Put {
-        /// Its name.
+        /// Name of the role.
         name: String,
-        /// What it permits.
+        /// Grants, each as PERMISSIONS@NAMESPACE:NAMES.
         #[arg(value_name = "GRANT", value_parser = parse_grant)]
         grants: Vec<v1::Grant>,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// List the roles. admin, which permits everything, is always there and not among them.
+    /// List all roles except the built-in role `admin`.
     List {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show what a role permits.
+    /// Show the grants of a role.
     Show {
-        /// Its name.
+        /// Name of the role.
         name: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Delete a role that no user has.
+    /// Delete a role that is not assigned to any user.
     Delete {
-        /// Its name.
+        /// Name of the role.
         name: String,
         #[command(flatten)]
         client: ClientArgs,

@@ -33,7 +33,9 @@ pub(crate) struct ServeArgs {
     /// Print every setting with its value, and exit.
     #[arg(long)]
     print_config: bool,
-    /// Stop when standard input closes: for a parent that must not leave nodes behind.
+    /// Stop when standard input closes.
+    ///
+    /// Lets a parent process make sure that its nodes stop with it.
     #[arg(long, hide = true)]
     exit_with_parent: bool,
     #[command(flatten)]

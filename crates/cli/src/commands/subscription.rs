@@ -51,18 +51,20 @@ pub(crate) struct SubscriptionArgs {
 
 #[derive(Debug, Subcommand)]
 enum SubscriptionCommand {
-    /// Create a subscription, with a first binding if a topic is given.
+    /// Create a subscription, and optionally bind it to a topic.
     Create {
-        /// Its name.
+        /// Name of the subscription.
         subscription: String,
-        /// Bind it to this topic.
+        /// Topic to bind the subscription to.
         topic: Option<String>,
-        /// Where the subject matches.
+        /// Subject filter of the binding.
         #[arg(default_value = EVERYTHING)]
         filter: String,
         #[command(flatten)]
         settings: InitialSettings,
-        /// Where to begin: latest, earliest (what the topic keeps), offset:N, or time:T (RFC 3339, or milliseconds since 1970).
+        /// First message to receive: latest, earliest, offset:N or time:T.
+        ///
+        /// `earliest` is the oldest retained message. T is in RFC 3339, or milliseconds since 1970.
         #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = start)]
         start: Start,
         #[command(flatten)]
@@ -73,81 +75,92 @@ enum SubscriptionCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show a subscription, its bindings and where its messages went.
+    /// Show a subscription's settings, bindings, consumers and counters.
     Describe {
-        /// Its name.
+        /// Name of the subscription.
         subscription: String,
         #[command(flatten)]
         client: ClientArgs,
     },
     /// Change the given settings of a subscription, and keep all others.
     Configure(ConfigureArgs),
-    /// Delete a subscription; its consumers are closed.
+    /// Delete a subscription and close its consumers.
     Delete {
-        /// Its name.
+        /// Name of the subscription.
         subscription: String,
-        /// Delete its dead letters as well.
+        /// Also delete the subscription's dead letters.
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Route to it what is published from now on, where the filter matches; with --start also what the topic keeps.
+    /// Route a topic's matching messages to a subscription.
     Bind {
         #[command(flatten)]
         binding: Binding,
-        /// Where to begin: latest, earliest (what the topic keeps), offset:N, or time:T (RFC 3339, or milliseconds since 1970).
-        /// Only the first binding of a topic may begin in the past.
+        /// First message to receive: latest, earliest, offset:N or time:T.
+        ///
+        /// `earliest` is the oldest retained message. T is in RFC 3339, or milliseconds since 1970. Only the first
+        /// binding to a topic can start in the past.
         #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = start)]
         start: Start,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Take a binding back. What was routed stays.
+    /// Remove a binding; messages that were already routed stay.
     Unbind {
         #[command(flatten)]
         binding: Binding,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Drop what waits in a subscription. What consumers hold is left to them; what it has not caught up with comes later.
+    /// Delete the waiting messages of a subscription.
+    ///
+    /// Messages that consumers hold are kept. Messages that the subscription has not caught up with are still
+    /// delivered.
     Purge {
-        /// Its name.
+        /// Name of the subscription.
         subscription: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Move a subscription. What is unsettled in it is dropped, also what consumers hold; what its topics keep from
-    /// there on comes, acked or not.
+    /// Move a subscription to another position in its topics.
+    ///
+    /// Removes all unsettled messages, including those that consumers hold. Then delivers all retained messages from
+    /// the new position, even if they were acked before. Returns when the subscription has caught up.
     Seek {
-        /// Its name.
+        /// Name of the subscription.
         subscription: String,
-        /// Where to: latest, earliest (all that its topics keep), offset:N (of its only topic), time:T (RFC 3339, or
-        /// milliseconds since 1970) or mark:NAME.
+        /// New position: latest, earliest, offset:N, time:T or mark:NAME.
+        ///
+        /// `earliest` is the oldest retained message. An offset requires a subscription with one topic. T is in RFC
+        /// 3339, or milliseconds since 1970.
         #[arg(value_name = "WHERE", value_parser = seek_to)]
         to: SeekTo,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Remember where a subscription is, to go back with seek; a mark of that name is replaced. It keeps no messages.
+    /// Save a subscription's position for a later `seek`.
+    ///
+    /// Replaces a mark with the same name. A mark does not retain messages.
     Mark {
-        /// The subscription.
+        /// Name of the subscription.
         subscription: String,
-        /// Under this name.
+        /// Name of the mark.
         mark: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Forget a mark.
+    /// Delete a mark.
     Unmark {
-        /// The subscription.
+        /// Name of the subscription.
         subscription: String,
-        /// Its mark.
+        /// Name of the mark.
         mark: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show what is unsettled in a subscription, without taking it.
+    /// Show a subscription's unsettled messages without consuming them.
     Peek(PeekArgs),
 }
 
@@ -156,10 +169,10 @@ enum SubscriptionCommand {
 struct InitialSettings {
     #[command(flatten)]
     changeable: Settings,
-    /// Messages of a higher priority come first.
+    /// Deliver messages with a higher priority first.
     #[arg(long)]
     priorities: bool,
-    /// Which of its consumers get its messages: all of them, the only one, or the active one.
+    /// How messages are divided among consumers.
     #[arg(long, value_enum, default_value_t = Kind::Shared)]
     kind: Kind,
 }
@@ -177,13 +190,13 @@ impl InitialSettings {
 /// Which consumers of a subscription get its messages.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Kind {
-    /// Each message goes to one of them that has credit.
+    /// Each message goes to any one consumer.
     Shared,
-    /// There is one, and another one is refused.
+    /// Only one consumer may attach.
     Exclusive,
-    /// One of them gets everything; when it is gone, the next.
+    /// One consumer receives all messages; the others stand by.
     Failover,
-    /// Each message goes to one of them, and those of a key to the same one while it holds any.
+    /// Messages with the same key go to the same consumer.
     KeyShared,
 }
 

@@ -34,20 +34,22 @@ pub(crate) struct TokenArgs {
 
 #[derive(Debug, Subcommand)]
 enum TokenCommand {
-    /// Make a key that signs tokens (Ed25519), and the set of public keys that nodes check them with.
+    /// Create a signing key (Ed25519) and its public key set.
+    ///
+    /// Nodes verify tokens with the public key set.
     Keys {
-        /// Where the key goes (PEM); must not be there yet.
+        /// New file for the private key (PEM).
         #[arg(long, value_name = "PATH")]
         key_file: PathBuf,
-        /// Where the public keys go (JWKS); must not be there yet.
+        /// New file for the public key set (JWKS).
         #[arg(long, value_name = "PATH")]
         jwks_file: PathBuf,
     },
     /// Sign a token and print it.
     Create(Create),
-    /// Print what a token says. It is not checked whether it is good.
+    /// Print a token's claims without verifying it.
     Show {
-        /// Holds the token.
+        /// File that contains the token.
         #[arg(value_name = "PATH")]
         token_file: PathBuf,
     },
@@ -55,22 +57,22 @@ enum TokenCommand {
 
 #[derive(Args, Debug)]
 struct Create {
-    /// The key that signs it (PEM, Ed25519).
+    /// File that contains the signing key (PEM, Ed25519).
     #[arg(long, value_name = "PATH")]
     key_file: PathBuf,
-    /// Who issues it: auth.jwt_issuer of the nodes.
+    /// Issuer; must match the nodes' auth.jwt_issuer.
     #[arg(long, value_name = "NAME")]
     issuer: String,
-    /// For whom it is: auth.jwt_audience of the nodes.
+    /// Audience; must match the nodes' auth.jwt_audience.
     #[arg(long, value_name = "NAME")]
     audience: String,
-    /// The user.
+    /// Name of the user.
     #[arg(long, value_name = "USER")]
     subject: String,
-    /// A role of the user; may be given several times. Without any it has those that the cluster knows of the user.
+    /// Role of the user; may be repeated [default: the roles stored in the cluster].
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
-    /// How long it is good.
+    /// How long the token is valid.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = humantime::parse_duration)]
     valid: Duration,
 }

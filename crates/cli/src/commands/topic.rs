@@ -36,9 +36,11 @@ pub(crate) struct TopicArgs {
 
 #[derive(Debug, Subcommand)]
 enum TopicCommand {
-    /// Create a topic. There already with the same settings: done.
+    /// Create a topic.
+    ///
+    /// Does nothing if the topic already exists with the same settings.
     Create {
-        /// Its name.
+        /// Name of the topic.
         topic: String,
         #[command(flatten)]
         settings: Settings,
@@ -55,14 +57,14 @@ enum TopicCommand {
     },
     /// Show a topic and its bindings.
     Describe {
-        /// Its name.
+        /// Name of the topic.
         topic: String,
         #[command(flatten)]
         client: ClientArgs,
     },
     /// Change the given settings of a topic, and keep all others.
     Configure {
-        /// Its name.
+        /// Name of the topic.
         topic: String,
         #[command(flatten)]
         settings: Settings,
@@ -71,37 +73,41 @@ enum TopicCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show where a message of a topic is: which subscriptions have it, and who holds it.
+    /// Show the state of one message in each subscription.
     Trace(TraceArgs),
-    /// Pass messages on to another topic, from now on, where the filter matches. They are not copied.
+    /// Forward matching messages to another topic.
+    ///
+    /// Applies to messages that are published from now on. Payloads are not copied.
     Bind {
         #[command(flatten)]
         binding: TopicBinding,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Take a binding between topics back. What was passed on stays.
+    /// Remove a binding between topics; forwarded messages stay.
     Unbind {
         #[command(flatten)]
         binding: TopicBinding,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Delete a topic with its bindings; what subscriptions had not settled of it is counted as purged.
+    /// Delete a topic with its messages and bindings.
+    ///
+    /// Subscriptions count their unsettled messages from this topic as purged.
     Delete {
-        /// Its name.
+        /// Name of the topic.
         topic: String,
-        /// Delete its dead letters as well, which subscriptions keep.
+        /// Also delete the topic's dead letters in all subscriptions.
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Take a scheduled message back: subscriptions where it still waits for its time will not get it.
+    /// Cancel a scheduled message that has not been delivered yet.
     Cancel {
-        /// The topic.
+        /// Name of the topic.
         topic: String,
-        /// Where the receipt says that the message is.
+        /// Offset of the message, as printed by `publish`.
         offset: u64,
         #[command(flatten)]
         client: ClientArgs,
@@ -162,11 +168,11 @@ impl From<Settings> for TopicSettings {
 
 #[derive(Args, Debug)]
 struct TopicBinding {
-    /// The topic that passes messages on.
+    /// Topic that forwards the messages.
     from: String,
-    /// The topic that gets them.
+    /// Topic that receives the messages.
     to: String,
-    /// Where the subject matches.
+    /// Subject filter.
     #[arg(default_value = EVERYTHING)]
     filter: String,
 }

@@ -31,10 +31,10 @@ pub(crate) struct UserArgs {
 
 #[derive(Args, Debug)]
 struct NewPassword {
-    /// Read the new password from this file [default: ask on the terminal, or take a line of standard input].
+    /// Read the new password from this file [default: prompt, or standard input].
     #[arg(long, value_name = "PATH")]
     new_password_file: Option<PathBuf>,
-    /// No password: the user comes with a token or a certificate.
+    /// Set no password; the user needs a token or certificate.
     #[arg(long, conflicts_with = "new_password_file")]
     no_password: bool,
 }
@@ -52,9 +52,9 @@ impl NewPassword {
 enum UserCommand {
     /// Create a user.
     Add {
-        /// Its name.
+        /// Name of the user.
         name: String,
-        /// A role that it has; may be given several times.
+        /// Role to assign; may be repeated.
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<String>,
         #[command(flatten)]
@@ -62,20 +62,20 @@ enum UserCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Change a user's password, or take it away.
+    /// Change or remove a user's password.
     Password {
-        /// Its name.
+        /// Name of the user.
         name: String,
         #[command(flatten)]
         password: NewPassword,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Give a user these roles, and no others.
+    /// Replace a user's roles.
     Roles {
-        /// Its name.
+        /// Name of the user.
         name: String,
-        /// The roles; none: it may do nothing.
+        /// New roles; a user without roles has no permissions.
         roles: Vec<String>,
         #[command(flatten)]
         client: ClientArgs,
@@ -87,12 +87,12 @@ enum UserCommand {
     },
     /// Delete a user.
     Delete {
-        /// Its name.
+        /// Name of the user.
         name: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show who the nodes take you for.
+    /// Show the user and roles of your credentials.
     Whoami {
         #[command(flatten)]
         client: ClientArgs,

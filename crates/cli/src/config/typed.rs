@@ -32,32 +32,41 @@ macro_rules! section {
 section! {
     /// Everything that may be set.
     Typed {
-        /// This node's id: 1 or more, another one for each node, the same for ever.
+        /// Unique id of this node, 1 or more; never changes.
         #[arg(long, value_name = "ID", env = "QUORATE_NODE")]
         node: u64,
-        /// Instead of the id: the name of this pod of a StatefulSet. The node's id is its ordinal and one: "quorate-0" is node 1.
+        /// Derive the node id from this StatefulSet pod name.
+        ///
+        /// The id is the pod's ordinal plus one: "quorate-0" is node 1.
         #[arg(long, value_name = "NAME", env = "QUORATE_POD")]
         pod: String,
-        /// The data directory; created when it is not there.
+        /// Data directory; created if it does not exist.
         #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
         data_dir: PathBuf,
-        /// Peer addresses of all nodes of the cluster, this one included; the same list for every node. None: one node alone.
+        /// Peer addresses of all nodes, including this one [default: a single node].
+        ///
+        /// Give the same list to every node.
         #[arg(long, value_name = "ID=HOST:PORT,…", env = "QUORATE_PEERS", value_delimiter = ',')]
         peers: Vec<Peer>,
-        /// Join the cluster of the listed peers as a new node. A listed node forms or comes back as usual.
+        /// Join the cluster of the listed peers as a new node.
+        ///
+        /// Has no effect on a node that is in the list itself.
         #[arg(long, value_name = "BOOL", env = "QUORATE_JOIN", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         join: bool,
-        /// The zone that the node is in (a rack, a data centre): replicas are in as many zones as there are. Empty: none.
+        /// Zone of this node, such as a rack or data centre.
+        ///
+        /// Replicas are spread over as many zones as possible.
         #[arg(long, value_name = "NAME", env = "QUORATE_ZONE")]
         zone: String,
-        /// Create a topic on the first publish or bind that names it.
+        /// Create topics on their first publish or bind.
         #[arg(long, value_name = "BOOL", env = "QUORATE_AUTO_CREATE_TOPICS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         auto_create_topics: bool,
-        /// Listen where others reach this node although nothing keeps strangers out: without TLS, or without authentication.
+        /// Allow listening on the network without TLS or authentication.
         #[arg(long, value_name = "BOOL", env = "QUORATE_INSECURE", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         insecure: bool,
-        /// Threads for the work of this node; 0: as many as it has cores. Nodes that share a machine do best with a part of
-        /// its cores each.
+        /// Number of worker threads; 0 uses one per core.
+        ///
+        /// Nodes that share a machine should divide its cores between them.
         #[arg(long, value_name = "COUNT", env = "QUORATE_WORKER_THREADS", value_parser = clap::value_parser!(u16).range(..=1_024))]
         worker_threads: u16,
     }
@@ -87,13 +96,15 @@ section! {
     /// Addresses to bind, HOST:PORT.
     #[command(next_help_heading = "Addresses")]
     Listen {
-        /// Where clients connect.
+        /// Address to listen on for clients.
         #[arg(id = "listen.client", long = "listen-client", value_name = "HOST:PORT", env = "QUORATE_LISTEN_CLIENT")]
         client: String,
-        /// Where the other nodes connect.
+        /// Address to listen on for other nodes.
         #[arg(id = "listen.peer", long = "listen-peer", value_name = "HOST:PORT", env = "QUORATE_LISTEN_PEER")]
         peer: String,
-        /// Where /metrics, /healthz, /startupz and /readyz are served; "off": nowhere.
+        /// Address for metrics and health checks, or "off".
+        ///
+        /// Serves /metrics, /healthz, /startupz and /readyz.
         #[arg(id = "listen.http", long = "listen-http", value_name = "HOST:PORT", env = "QUORATE_LISTEN_HTTP")]
         http: String,
     }
@@ -103,10 +114,10 @@ section! {
     /// Addresses to tell others, where they differ from the bound ones.
     #[command(next_help_heading = "Addresses")]
     Advertise {
-        /// Where clients reach this node, if not where it listens.
+        /// Address that clients use [default: the listen address].
         #[arg(id = "advertise.client", long = "advertise-client", value_name = "HOST:PORT", env = "QUORATE_ADVERTISE_CLIENT")]
         client: String,
-        /// Where the other nodes reach this node, if not where it listens.
+        /// Address that other nodes use [default: the listen address].
         #[arg(id = "advertise.peer", long = "advertise-peer", value_name = "HOST:PORT", env = "QUORATE_ADVERTISE_PEER")]
         peer: String,
     }
@@ -116,26 +127,33 @@ section! {
     /// Certificates and keys, in PEM. They are read again when the files change.
     #[command(next_help_heading = "TLS")]
     Tls {
-        /// Certificate that clients are shown, with what lies between it and its authority. Without it they are served in plain text.
+        /// Certificate chain for the client port [default: no TLS].
         #[arg(id = "tls.client_cert", long = "tls-client-cert", value_name = "PATH", env = "QUORATE_TLS_CLIENT_CERT")]
         client_cert: PathBuf,
-        /// Its private key.
+        /// Private key of the client port's certificate.
         #[arg(id = "tls.client_key", long = "tls-client-key", value_name = "PATH", env = "QUORATE_TLS_CLIENT_KEY")]
         client_key: PathBuf,
-        /// Authorities of clients' certificates. Without --auth a client must have one of theirs.
+        /// Certificate authorities that sign client certificates.
+        ///
+        /// Without --auth, every client needs a certificate from one of them.
         #[arg(id = "tls.client_ca", long = "tls-client-ca", value_name = "PATH", env = "QUORATE_TLS_CLIENT_CA")]
         client_ca: PathBuf,
-        /// Certificate that the other nodes are shown, whoever connects to whom. It names the host of this node's peer address.
+        /// Certificate for connections between nodes, in both directions.
+        ///
+        /// It must name the host of this node's peer address.
         #[arg(id = "tls.peer_cert", long = "tls-peer-cert", value_name = "PATH", env = "QUORATE_TLS_PEER_CERT")]
         peer_cert: PathBuf,
-        /// Its private key.
+        /// Private key of the peer certificate.
         #[arg(id = "tls.peer_key", long = "tls-peer-key", value_name = "PATH", env = "QUORATE_TLS_PEER_KEY")]
         peer_key: PathBuf,
-        /// Authorities of the nodes' certificates: who has one of theirs is a node of this cluster.
+        /// Certificate authorities that sign node certificates.
+        ///
+        /// Any holder of such a certificate is trusted as a node of this cluster.
         #[arg(id = "tls.peer_ca", long = "tls-peer-ca", value_name = "PATH", env = "QUORATE_TLS_PEER_CA")]
         peer_ca: PathBuf,
-        /// If that authority has other customers: take only nodes whose certificate bears one of these names; the first word
-        /// may be *.
+        /// Accept only peer certificates with one of these names.
+        ///
+        /// Use this if the authority also signs other certificates. The first label of a name may be *.
         #[arg(id = "tls.peer_names", long = "tls-peer-names", value_name = "NAME,…", env = "QUORATE_TLS_PEER_NAMES", value_delimiter = ',')]
         peer_names: Vec<String>,
     }
@@ -145,19 +163,23 @@ section! {
     /// How clients prove who they are. Files are read again when they change.
     #[command(next_help_heading = "Authentication")]
     Auth {
-        /// Clients must say who they are, by password, token or certificate. The same on all nodes.
+        /// Require a password, token or certificate from clients.
+        ///
+        /// Use the same value on all nodes.
         #[arg(id = "auth.enabled", long = "auth", value_name = "BOOL", env = "QUORATE_AUTH", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         enabled: bool,
-        /// Public keys of whoever issues tokens (JWKS).
+        /// Public keys of the token issuer (JWKS).
         #[arg(id = "auth.jwks_file", long = "auth-jwks-file", value_name = "PATH", env = "QUORATE_AUTH_JWKS_FILE")]
         jwks_file: PathBuf,
-        /// Who must have issued a token (iss).
+        /// Required issuer of tokens (iss).
         #[arg(id = "auth.jwt_issuer", long = "auth-jwt-issuer", value_name = "NAME", env = "QUORATE_AUTH_JWT_ISSUER")]
         jwt_issuer: String,
-        /// For whom a token must be (aud).
+        /// Required audience of tokens (aud).
         #[arg(id = "auth.jwt_audience", long = "auth-jwt-audience", value_name = "NAME", env = "QUORATE_AUTH_JWT_AUDIENCE")]
         jwt_audience: String,
-        /// Holds the password of the first user, admin; looked at only while the cluster has no users.
+        /// File with the password of the first user, `admin`.
+        ///
+        /// It is read only while the cluster has no users.
         #[arg(id = "auth.admin_password_file", long = "auth-admin-password-file", value_name = "PATH", env = "QUORATE_AUTH_ADMIN_PASSWORD_FILE")]
         admin_password_file: PathBuf,
     }
@@ -167,29 +189,30 @@ section! {
     /// Bounds of time and memory.
     #[command(next_help_heading = "Limits")]
     Limits {
-        /// A node that no leader has heard from for so long loses its consumers.
+        /// Detach a node's consumers when it is silent for this long.
         #[arg(long, value_name = "MS", env = "QUORATE_SESSION_TIMEOUT_MS")]
         session_timeout_ms: u64,
-        /// How long an operation may wait for a majority before it is answered NO_QUORUM.
+        /// Time to wait for a majority before failing with NO_QUORUM.
         #[arg(long, value_name = "MS", env = "QUORATE_OPERATION_TIMEOUT_MS")]
         operation_timeout_ms: u64,
-        /// Bytes of publishes that one connection may have unanswered.
+        /// Maximum bytes of unanswered publishes per connection.
         #[arg(long, value_name = "BYTES", env = "QUORATE_CONNECTION_BYTES_MAX")]
         connection_bytes_max: u64,
-        /// Bytes of operations that the node may have unanswered, over all connections.
+        /// Maximum bytes of unanswered operations over all connections.
         #[arg(long, value_name = "BYTES", env = "QUORATE_NODE_BYTES_MAX")]
         node_bytes_max: u64,
-        /// Publishes are refused (DISK_LOW) while less is free on the data disk.
+        /// Refuse publishes (DISK_LOW) when less disk space is free.
         #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_FREE_BYTES_MIN")]
         disk_free_bytes_min: u64,
-        /// Publishes are refused (MEMORY_HIGH) while the process uses more memory; 0: four fifths of what its control group or
-        /// the machine has.
+        /// Refuse publishes (MEMORY_HIGH) when the process uses more memory.
+        ///
+        /// 0 means 80% of the memory of the control group or the machine.
         #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_BYTES_MAX")]
         memory_bytes_max: u64,
-        /// Connections of clients beyond so many are closed at once.
+        /// Maximum number of client connections.
         #[arg(long, value_name = "COUNT", env = "QUORATE_CONNECTIONS_MAX")]
         connections_max: u64,
-        /// A leader compacts topics by key when that frees so many bytes of the log.
+        /// Compact topics by key when that frees this many bytes.
         #[arg(long, value_name = "BYTES", env = "QUORATE_COMPACTION_BYTES_MIN")]
         compaction_bytes_min: u64,
     }
@@ -199,22 +222,24 @@ section! {
     /// Replication: timing and log keeping.
     #[command(next_help_heading = "Replication")]
     Consensus {
-        /// A leader without other traffic shows itself so often.
+        /// Time between the heartbeats of an idle leader.
         #[arg(long, value_name = "MS", env = "QUORATE_HEARTBEAT_INTERVAL_MS")]
         heartbeat_interval_ms: u64,
-        /// A replica that knows of no leader asks for a pre-vote after so long.
+        /// Time before a replica without a leader requests a pre-vote.
         #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT_MIN_MS")]
         election_timeout_min_ms: u64,
-        /// The lease of a leader: it is waited for so long since it was heard of, unless its process has ended.
+        /// Time that followers wait for a silent leader (its lease).
+        ///
+        /// They do not wait if the leader's process has ended.
         #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT_MAX_MS")]
         election_timeout_max_ms: u64,
-        /// Changed state is written to the store so often.
+        /// Time between writes of changed state to the store.
         #[arg(long, value_name = "MS", env = "QUORATE_CHECKPOINT_INTERVAL_MS")]
         checkpoint_interval_ms: u64,
-        /// A snapshot is made after so many bytes of log.
+        /// Bytes of log between snapshots.
         #[arg(long, value_name = "BYTES", env = "QUORATE_SNAPSHOT_BYTES")]
         snapshot_bytes: u64,
-        /// Leaders write messages that were published alone together while a group keeps so many entries or more.
+        /// Merge small log entries when a group has this many.
         #[arg(long, value_name = "ENTRIES", env = "QUORATE_GATHER_ENTRIES_MIN")]
         gather_entries_min: u64,
     }
@@ -224,10 +249,10 @@ section! {
     /// The log on disk.
     #[command(next_help_heading = "Storage")]
     Storage {
-        /// Bytes of one segment file.
+        /// Size of one log segment file.
         #[arg(long, value_name = "BYTES", env = "QUORATE_SEGMENT_BYTES")]
         segment_bytes: u64,
-        /// The newest so many bytes of the log are also kept in memory.
+        /// Bytes of recent log to keep in memory.
         #[arg(long, value_name = "BYTES", env = "QUORATE_WINDOW_BYTES")]
         window_bytes: u64,
     }
@@ -237,10 +262,12 @@ section! {
     /// What the node says.
     #[command(next_help_heading = "Logs")]
     Log {
-        /// Which events: a level (error, warn, info, debug, trace), or levels per module as in "info,quorate_node=debug".
+        /// Log level: error, warn, info, debug or trace.
+        ///
+        /// Levels can be set per module, as in "info,quorate_node=debug".
         #[arg(id = "log.filter", long = "log-filter", value_name = "FILTER", env = "QUORATE_LOG_FILTER")]
         filter: String,
-        /// One line of text, or one JSON object, per event.
+        /// Format of log lines.
         #[arg(id = "log.format", long = "log-format", value_enum, env = "QUORATE_LOG_FORMAT")]
         format: LogFormat,
     }
@@ -250,10 +277,12 @@ section! {
     /// What is told of messages that come with a sampled `traceparent` header.
     #[command(next_help_heading = "Traces")]
     Trace {
-        /// Where a collector takes OTLP over gRPC; "off": messages are not followed.
+        /// Address of an OTLP/gRPC collector, or "off".
         #[arg(id = "trace.collector", long = "trace-collector", value_name = "HOST:PORT", env = "QUORATE_TRACE_COLLECTOR")]
         collector: String,
-        /// Of a million traces so many are followed, the same ones on each node.
+        /// Number of traces to sample per million.
+        ///
+        /// All nodes sample the same traces.
         #[arg(id = "trace.per_million", long = "trace-per-million", value_name = "COUNT", env = "QUORATE_TRACE_PER_MILLION", value_parser = clap::value_parser!(u32).range(..=1_000_000))]
         per_million: u32,
     }

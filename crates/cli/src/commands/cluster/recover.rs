@@ -23,7 +23,7 @@ pub(super) struct RecoverArgs {
     /// Data directory of the surviving node, which must be stopped.
     #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
     data_dir: PathBuf,
-    /// Do it.
+    /// Recover the cluster instead of only showing the plan.
     #[arg(long)]
     yes: bool,
 }

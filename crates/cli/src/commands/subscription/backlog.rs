@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 /// What gives way when a backlog is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum WhenFull {
-    /// A publish that would bring more is refused.
+    /// Refuse new publishes.
     RejectPublish,
-    /// The oldest messages are dropped.
+    /// Drop the oldest messages.
     DropOldest,
-    /// The oldest messages become dead letters.
+    /// Turn the oldest messages into dead letters.
     DeadLetterOldest,
 }
 

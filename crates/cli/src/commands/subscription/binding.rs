@@ -11,17 +11,19 @@ pub(in crate::commands) const EVERYTHING: &str = "#";
 
 #[derive(Args, Debug)]
 pub(super) struct Binding {
-    /// The subscription.
+    /// Name of the subscription.
     pub(super) subscription: String,
-    /// The topic.
+    /// Name of the topic.
     pub(super) topic: String,
-    /// Where the subject matches.
+    /// Subject filter.
     #[arg(default_value = EVERYTHING)]
     pub(super) filter: String,
-    /// Where a message has this header, too; up to 16. It takes a step longer: somebody has to look.
+    /// Also require this header; may be repeated up to 16 times.
+    ///
+    /// Header filters add latency, because the leader has to read each message.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// How many of the headers a message must have.
+    /// Whether all headers must match, or any of them.
     #[arg(long = "match", value_enum, default_value_t = Rule::All, requires = "headers")]
     rule: Rule,
 }
@@ -29,9 +31,9 @@ pub(super) struct Binding {
 /// How many of the wanted headers a message must have.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum Rule {
-    /// Each of them.
+    /// All headers must match.
     All,
-    /// One of them at least.
+    /// At least one header must match.
     Any,
 }
 

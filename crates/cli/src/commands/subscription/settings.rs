@@ -95,7 +95,7 @@ impl From<Settings> for SubscriptionSettings {
 
 #[derive(Args, Debug)]
 pub(super) struct ConfigureArgs {
-    /// The subscription.
+    /// Name of the subscription.
     subscription: String,
     #[command(flatten)]
     settings: Settings,

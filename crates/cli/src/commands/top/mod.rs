@@ -25,13 +25,13 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TopArgs {
-    /// How long each look lasts: rates are those of this time.
+    /// Time between updates, over which rates are measured.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = humantime::parse_duration)]
     interval: Duration,
-    /// Show one look and end.
+    /// Print one update and exit.
     #[arg(long)]
     once: bool,
-    /// Topics and subscriptions to show, the busiest first.
+    /// Number of topics and subscriptions to show, busiest first.
     #[arg(long, value_name = "COUNT", default_value_t = 10)]
     rows: usize,
     #[command(flatten)]
