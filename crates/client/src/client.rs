@@ -11,6 +11,7 @@ use crate::options::{ClientOptions, ConsumerOptions, PublisherOptions};
 use crate::publisher::{self, Publisher};
 use crate::pulse::Pulse;
 use crate::requester::Requester;
+use crate::transport::Requests;
 use bytes::Bytes;
 use quorate_types::{Kind, Reason, Refusal};
 use quorate_wire::{leader_of, refusal_of};
@@ -65,9 +66,9 @@ impl Client {
     /// A client of these nodes that connects when first used. Needs a tokio runtime around it.
     ///
     /// # Errors
-    /// [`ConnectError`] when an address is none.
+    /// [`ConnectError`] if an address is malformed, or if credentials would be sent to it in plain text.
     pub fn new(nodes: &[impl AsRef<str>], options: ClientOptions) -> Result<Self, ConnectError> {
-        let nodes = Nodes::new(nodes, &options)?;
+        let nodes = Nodes::new(nodes, &options, Requests::WithoutPasswords)?;
         Ok(Self::over(nodes, Arc::new(options)))
     }
 
@@ -76,6 +77,24 @@ impl Client {
     pub fn namespace(&self, namespace: &str) -> Self {
         let options = ClientOptions { namespace: namespace.to_owned(), ..(*self.options).clone() };
         Self::over(Arc::clone(&self.nodes), Arc::new(options))
+    }
+
+    /// Checks whether this client may send a new password, so that a program can fail before it asks a person for one.
+    ///
+    /// # Errors
+    /// [`ConnectError::Insecure`] if the password would be sent to another machine in plain text.
+    pub fn check_can_send_password(&self) -> Result<(), ConnectError> {
+        Nodes::new(self.nodes.addresses(), &self.options, Requests::WithPasswords).map(drop)
+    }
+
+    /// A client for a request that contains `password`. A new password is protected like credentials.
+    pub(crate) fn for_password(&self, password: Option<&str>) -> Result<Self, CallError> {
+        if password.is_none() || self.options.credentials.is_some() {
+            return Ok(self.clone());
+        }
+        let nodes = Nodes::new(self.nodes.addresses(), &self.options, Requests::WithPasswords)
+            .map_err(|error| CallError::Refused(Refusal::new(Reason::InvalidArgument, error.to_string())))?;
+        Ok(Self::over(nodes, Arc::clone(&self.options)))
     }
 
     fn over(nodes: Arc<Nodes>, options: Arc<ClientOptions>) -> Self {

@@ -1,4 +1,4 @@
-//! Who a client is.
+//! The password or token of a client.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,8 +7,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 use thiserror::Error;
 use tonic::codegen::http::HeaderValue;
 
-/// What proves to the nodes who a client is, besides its certificate. Use it with TLS only: it is sent as it is. Clones share what
-/// it is now, so that a token can be replaced before it is over. Shown nowhere.
+/// A password or token that identifies a client to the nodes.
+///
+/// A client sends credentials only over TLS or to loopback addresses, unless [`crate::ClientOptions::insecure`] is set. Clones
+/// share their value, so that a token can be replaced before it expires. `Debug` does not print the value.
 #[derive(Clone)]
 pub struct Credentials(Arc<RwLock<HeaderValue>>);
 

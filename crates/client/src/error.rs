@@ -14,6 +14,14 @@ pub enum ConnectError {
     /// One of the nodes is no address.
     #[error(transparent)]
     Address(#[from] AddressError),
+    /// A password or token would be sent to another machine without encryption.
+    #[error(
+        "refusing to send a password or token to {address} in plain text: set `ClientOptions::tls`, or allow it with `ClientOptions::insecure`"
+    )]
+    Insecure {
+        /// The address that is not a loopback address.
+        address: String,
+    },
     /// No node answered.
     #[error(transparent)]
     Call(#[from] CallError),

@@ -55,6 +55,7 @@ mod reader;
 mod requester;
 mod routing;
 mod settings;
+mod transport;
 mod users;
 
 pub use backup::{

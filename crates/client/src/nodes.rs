@@ -1,12 +1,12 @@
 //! The nodes that a client knows, and the choice among them.
 
 use crate::channel::Channel;
-use crate::credentials::Credentials;
 use crate::error::ConnectError;
 use crate::options::ClientOptions;
+use crate::transport::{Requests, Transport};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use quorate_types::Entropy;
-use quorate_wire::{ChannelOptions, Connect};
+use quorate_wire::ChannelOptions;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,9 +25,7 @@ pub(crate) struct Nodes {
     channels: Mutex<BTreeMap<String, Channel>>,
     /// The nodes that are being asked whether they are there: when one is silent, all that it serves want to know.
     asked: Mutex<BTreeMap<String, WeakShared<BoxFuture<'static, bool>>>>,
-    connect: Arc<dyn Connect>,
-    options: ChannelOptions,
-    credentials: Option<Credentials>,
+    transport: Transport,
     entropy: Arc<dyn Entropy>,
 }
 
@@ -42,23 +40,22 @@ impl Nodes {
     pub(crate) fn new(
         addresses: &[impl AsRef<str>],
         options: &ClientOptions,
+        requests: Requests,
     ) -> Result<Arc<Self>, ConnectError> {
         if addresses.is_empty() {
             return Err(ConnectError::NoNodes);
         }
         let addresses: Vec<String> = addresses.iter().map(|a| a.as_ref().to_owned()).collect();
+        let transport = Transport::new(options, requests);
         let mut channels = BTreeMap::new();
         for address in &addresses {
-            let channel = options.connect.channel(address, &options.channel)?;
-            channels.insert(address.clone(), Channel::new(channel, options.credentials.clone()));
+            channels.insert(address.clone(), transport.channel(address)?);
         }
         Ok(Arc::new(Self {
             addresses,
             channels: Mutex::new(channels),
             asked: Mutex::default(),
-            connect: Arc::clone(&options.connect),
-            options: options.channel.clone(),
-            credentials: options.credentials.clone(),
+            transport,
             entropy: Arc::clone(&options.entropy),
         }))
     }
@@ -78,9 +75,9 @@ impl Nodes {
             return asked;
         }
         // Of a node that hangs nothing is heard: it must not look like one that refuses.
-        let options = ChannelOptions { connect_timeout: 2 * patience, ..self.options.clone() };
-        let channel = self.connect.channel(address, &options);
-        let (connect, node) = (Arc::clone(&self.connect), address.to_owned());
+        let options = ChannelOptions { connect_timeout: 2 * patience, ..self.transport.options.clone() };
+        let channel = self.transport.connect.channel(address, &options);
+        let (connect, node) = (Arc::clone(&self.transport.connect), address.to_owned());
         let answers = async move {
             let Ok(channel) = channel else { return false };
             quorate_wire::ping(channel).await.is_ok() || connect.probe(&node).await.is_ok()
@@ -88,6 +85,11 @@ impl Nodes {
         let asked = async move { timeout(patience, answers).await.unwrap_or(false) }.boxed().shared();
         all.extend(asked.downgrade().map(|weak| (address.to_owned(), weak)));
         asked
+    }
+
+    /// The addresses that the client was created with.
+    pub(crate) fn addresses(&self) -> &[String] {
+        &self.addresses
     }
 
     /// For messages: all that were listed.
@@ -146,14 +148,10 @@ impl Route {
         if channels.len() >= self.nodes.addresses.len() + HINTED_MAX {
             return false;
         }
-        match self.nodes.connect.channel(address, &self.nodes.options) {
-            Ok(channel) => {
-                let channel = Channel::new(channel, self.nodes.credentials.clone());
-                channels.insert(address.to_owned(), channel);
-                true
-            }
-            Err(_) => false,
-        }
+        // A hint is ignored if it is malformed or would expose credentials. The listed nodes forward to the leader.
+        let Ok(channel) = self.nodes.transport.channel(address) else { return false };
+        channels.insert(address.to_owned(), channel);
+        true
     }
 }
 
@@ -163,7 +161,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_route_goes_round_and_follows_a_hint_once() {
-        let nodes = Nodes::new(&["a:1", "b:2", "c:3"], &ClientOptions::default()).unwrap();
+        let nodes = Nodes::new(&["a:1", "b:2", "c:3"], &ClientOptions::default(), Requests::WithoutPasswords)
+            .unwrap();
         let mut route = Route { nodes, index: 0, hinted: None };
         let at = |route: &Route| route.current().unwrap().0.to_owned();
         route.move_on(None);
@@ -182,10 +181,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn hint_that_would_expose_credentials_is_not_followed() {
+        let credentials = crate::Credentials::token("a.b.c").ok();
+        for (insecure, expected) in [(false, "127.0.0.1:1"), (true, "192.0.2.1:1")] {
+            let options = ClientOptions { credentials: credentials.clone(), insecure, ..Default::default() };
+            let mut route =
+                Nodes::new(&["127.0.0.1:1"], &options, Requests::WithoutPasswords).unwrap().route();
+            route.move_on(Some("192.0.2.1:1"));
+            assert_eq!(route.current().unwrap().0, expected);
+        }
+    }
+
+    #[tokio::test]
     async fn a_list_with_no_or_bad_addresses_is_refused() {
         let none: [&str; 0] = [];
-        assert_eq!(Nodes::new(&none, &ClientOptions::default()).err(), Some(ConnectError::NoNodes));
-        let bad = Nodes::new(&["localhost"], &ClientOptions::default()).err();
+        assert_eq!(
+            Nodes::new(&none, &ClientOptions::default(), Requests::WithoutPasswords).err(),
+            Some(ConnectError::NoNodes)
+        );
+        let bad = Nodes::new(&["localhost"], &ClientOptions::default(), Requests::WithoutPasswords).err();
         assert!(matches!(bad, Some(ConnectError::Address(_))));
     }
 }

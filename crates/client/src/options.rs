@@ -3,7 +3,7 @@
 use crate::credentials::Credentials;
 use crate::entropy::OsEntropy;
 use quorate_types::{Entropy, Millis, NamespaceName};
-use quorate_wire::{ChannelOptions, Connect, TcpNet, v1};
+use quorate_wire::{ChannelOptions, ClientTls, Connect, TcpNet, v1};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,15 @@ pub struct ClientOptions {
     pub ping_timeout: Duration,
     /// How connections behave.
     pub channel: ChannelOptions,
-    /// Makes connections. Default: TCP.
+    /// Connects with TLS over TCP, using these certificates. Default: none, so `connect` is used.
+    pub tls: Option<ClientTls>,
+    /// Makes connections when `tls` is not set. The client treats them as unencrypted. Default: TCP.
     pub connect: Arc<dyn Connect>,
-    /// Says who the client is. Default: nobody in particular.
+    /// The password or token that is sent with every call. Requires `tls`, loopback addresses or `insecure`. Default: none.
     pub credentials: Option<Credentials>,
+    /// Allows sending passwords and tokens to other machines without `tls`. Set this only if something else encrypts the
+    /// traffic, such as a service mesh. Default false.
+    pub insecure: bool,
     /// Spreads reconnects. Default: the operating system's randomness.
     pub entropy: Arc<dyn Entropy>,
 }
@@ -39,8 +44,10 @@ impl Default for ClientOptions {
             attempt_timeout: Duration::from_secs(5),
             ping_timeout: Duration::from_secs(1),
             channel: ChannelOptions::client(),
+            tls: None,
             connect: Arc::new(TcpNet),
             credentials: None,
+            insecure: false,
             entropy: Arc::new(OsEntropy),
         }
     }
@@ -54,6 +61,8 @@ impl fmt::Debug for ClientOptions {
             .field("attempt_timeout", &self.attempt_timeout)
             .field("ping_timeout", &self.ping_timeout)
             .field("channel", &self.channel)
+            .field("tls", &self.tls.is_some())
+            .field("insecure", &self.insecure)
             .finish_non_exhaustive()
     }
 }

@@ -22,8 +22,8 @@ impl Client {
             .result
     }
 
-    /// Creates a user; without a password it comes with a token or a certificate. Without an answer it may be there: asking again
-    /// is then answered `USER_EXISTS`.
+    /// Creates a user. A user without a password logs in with a token or a certificate. After a timeout the user may exist, and a
+    /// retry then fails with `USER_EXISTS`.
     ///
     /// # Errors
     /// [`CallError`]: `USER_EXISTS`, `ROLE_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
@@ -33,26 +33,29 @@ impl Client {
         password: Option<&str>,
         roles: &[String],
     ) -> Result<(), CallError> {
+        let client = self.for_password(password)?;
         let (user, password) = (user.to_owned(), password.map(str::to_owned));
         let request = v1::CreateUserRequest { user, roles: roles.to_vec(), password };
-        let called = self
+        let called = client
             .call(request, |channel, request| async move { client_of(channel).create_user(request).await });
         called.await.result.map(drop)
     }
 
-    /// Changes a user's password, or takes it away.
+    /// Changes or removes a user's password.
     ///
     /// # Errors
     /// [`CallError`]: `USER_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
     pub async fn change_password(&self, user: &str, password: Option<&str>) -> Result<(), CallError> {
+        let client = self.for_password(password)?;
         let (remove_password, password) = (password.is_none(), password.map(str::to_owned));
-        self.change_user(v1::ChangeUserRequest {
-            user: user.to_owned(),
-            password,
-            remove_password,
-            roles: None,
-        })
-        .await
+        client
+            .change_user(v1::ChangeUserRequest {
+                user: user.to_owned(),
+                password,
+                remove_password,
+                roles: None,
+            })
+            .await
     }
 
     /// Gives a user these roles, and no others.

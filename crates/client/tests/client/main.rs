@@ -5,5 +5,6 @@
 mod consuming;
 mod fake;
 mod pausing;
+mod plain_text;
 mod producing;
 mod publishing;
