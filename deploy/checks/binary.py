@@ -35,5 +35,5 @@ def run(*arguments, environment=None):
 @functools.cache
 def settings():
     """Environment variables that the node knows, and the commands that are called beside it."""
-    texts = [run(*command, "--help")[1] for command in [("serve",), ("cluster", "status"), ("health",)]]
+    texts = [run(*command)[1] for command in [("serve", "--help"), ("options",), ("health", "--help")]]
     return {part.split("=")[0].rstrip("]") for text in texts for part in text.split("[env: ")[1:]}

@@ -273,7 +273,7 @@ async fn rule_8_a_session_ends_with_its_namespace_and_is_not_somebody_elses_in_t
     cluster.finish().await
 }
 
-/// Exit statuses, as `quorate --help` lists them.
+/// Exit statuses, as `quorate options` lists them.
 const REFUSED: Option<i32> = Some(1);
 const USAGE: Option<i32> = Some(2);
 const NOT_NOW: Option<i32> = Some(3);

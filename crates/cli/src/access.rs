@@ -1,70 +1,81 @@
-//! How a command is let in: what it trusts, and how it proves who it is. Secrets are in files, never in arguments, which everybody
-//! on the machine can read.
+//! The options for TLS and login. Secrets are read from files, because every user of a machine can see a process's arguments.
 
+use crate::args::COMMON_OPTIONS;
 use crate::failure::Failure;
 use crate::secrets;
 use clap::Args;
-use quorate_client::{
-    ClientFiles, ClientOptions, ClientTls, Credentials, CredentialsError, KeyFiles, TlsNet,
-};
+use quorate_client::{ClientFiles, ClientOptions, ClientTls, Credentials, CredentialsError, KeyFiles};
 use std::path::PathBuf;
-use std::sync::Arc;
 
-/// What is trusted, and who one is.
+/// The certificates and credentials of a command.
 #[derive(Args, Clone, Debug, Default)]
-#[command(next_help_heading = "Security")]
 pub(crate) struct AccessArgs {
-    /// Connect with TLS, and trust the certificates of these authorities (PEM).
+    /// Use saved connection settings; see `quorate profile --help`.
+    // `parse` replaces the profile by the options that it stands for.
+    #[arg(id = "access.profile", long = "profile", value_name = "NAME", env = "QUORATE_PROFILE")]
+    #[arg(help_heading = COMMON_OPTIONS)]
+    profile: Option<String>,
+    /// Connect with TLS and trust these certificate authorities (PEM).
     #[arg(id = "access.ca", long = "ca", value_name = "PATH", env = "QUORATE_CA")]
+    #[arg(help_heading = COMMON_OPTIONS)]
     pub(crate) ca: Option<PathBuf>,
-    /// Show this certificate (PEM).
-    #[arg(id = "access.cert", long = "cert", value_name = "PATH", env = "QUORATE_CERT", requires_all = ["access.ca", "access.cert_key"])]
+    /// Client certificate (PEM).
+    #[arg(id = "access.cert", long = "cert", value_name = "PATH", env = "QUORATE_CERT")]
+    #[arg(help_heading = COMMON_OPTIONS, requires_all = ["access.ca", "access.cert_key"])]
     pub(crate) cert: Option<PathBuf>,
-    /// Its private key (PEM).
+    /// Private key of the client certificate (PEM).
     #[arg(
         id = "access.cert_key",
         long = "cert-key",
         value_name = "PATH",
         env = "QUORATE_CERT_KEY",
+        help_heading = COMMON_OPTIONS,
         requires = "access.cert"
     )]
     pub(crate) cert_key: Option<PathBuf>,
-    /// Come as this user, with the password in --password-file.
+    /// Log in as this user, with the password from --password-file.
     #[arg(
         id = "access.user",
         long = "user",
         value_name = "NAME",
         env = "QUORATE_USER",
+        help_heading = COMMON_OPTIONS,
         requires = "access.password_file"
     )]
     pub(crate) user: Option<String>,
-    /// Holds the password of --user.
+    /// File that contains the password of --user.
     #[arg(
         id = "access.password_file",
         long = "password-file",
         value_name = "PATH",
         env = "QUORATE_PASSWORD_FILE",
+        help_heading = COMMON_OPTIONS,
         requires = "access.user"
     )]
     pub(crate) password_file: Option<PathBuf>,
-    /// Come with the token in this file.
+    /// Log in with the token in this file.
     #[arg(
         id = "access.token_file",
         long = "token-file",
         value_name = "PATH",
         env = "QUORATE_TOKEN_FILE",
+        help_heading = COMMON_OPTIONS,
         conflicts_with = "access.user"
     )]
     pub(crate) token_file: Option<PathBuf>,
+    /// Allow sending passwords and tokens to other machines without TLS.
+    #[arg(id = "access.insecure", long = "insecure", env = "QUORATE_INSECURE")]
+    #[arg(help_heading = COMMON_OPTIONS)]
+    pub(crate) insecure: bool,
 }
 
 impl AccessArgs {
-    /// Options of a client that is let in so.
+    /// Returns client options with these certificates and credentials.
     pub(crate) fn options(&self) -> Result<ClientOptions, Failure> {
-        let mut options = ClientOptions::default();
+        let mut options = ClientOptions { insecure: self.insecure, ..ClientOptions::default() };
         if let Some(ca) = &self.ca {
             let own = self.cert.clone().zip(self.cert_key.clone()).map(|(cert, key)| KeyFiles { cert, key });
-            options.connect = Arc::new(TlsNet::new(ClientTls::new(ClientFiles { ca: ca.clone(), own })?));
+            options.tls = Some(ClientTls::new(ClientFiles { ca: ca.clone(), own })?);
         }
         let invalid = |error: CredentialsError| Failure::Usage(error.to_string());
         if let (Some(user), Some(file)) = (&self.user, &self.password_file) {
@@ -76,7 +87,7 @@ impl AccessArgs {
         Ok(options)
     }
 
-    /// As a process of ours is told.
+    /// Returns the same options as arguments for a child process.
     fn arguments(&self) -> Vec<String> {
         let paths = [
             ("ca", &self.ca),
@@ -88,7 +99,8 @@ impl AccessArgs {
         let paths = paths
             .into_iter()
             .filter_map(|(name, path)| Some(format!("--{name}={}", path.as_ref()?.display())));
-        paths.chain(self.user.iter().map(|user| format!("--user={user}"))).collect()
+        let user = self.user.iter().map(|user| format!("--user={user}"));
+        paths.chain(user).chain(self.insecure.then(|| "--insecure".to_owned())).collect()
     }
 }
 
@@ -97,24 +109,24 @@ impl AccessArgs {
 pub(crate) struct Reach {
     /// Addresses of its nodes.
     pub(crate) nodes: Vec<String>,
-    /// For clients of it.
+    /// Options for clients in this process.
     pub(crate) options: ClientOptions,
-    /// For processes of ours that are clients of it.
+    /// The same options as arguments for child processes.
     pub(crate) arguments: Vec<String>,
 }
 
 impl Reach {
-    /// These nodes, let in so.
+    /// A cluster that is reached with these certificates and credentials.
     pub(crate) fn new(nodes: Vec<String>, access: &AccessArgs) -> Result<Self, Failure> {
         Ok(Self { nodes, options: access.options()?, arguments: access.arguments() })
     }
 
-    /// Nodes of our own, which let everybody in on this machine.
+    /// A local cluster without TLS or authentication.
     pub(crate) fn open(nodes: Vec<String>) -> Self {
         Self { nodes, options: ClientOptions::default(), arguments: Vec::new() }
     }
 
-    /// One node alone.
+    /// The same settings for a single node.
     pub(crate) fn of(&self, node: &str) -> Self {
         Self { nodes: vec![node.to_owned()], ..self.clone() }
     }

@@ -1,126 +1,116 @@
-//! The commands and what they share. The arguments of a command are declared beside its code.
+//! The list of commands and their common options. Each command declares its own arguments next to its code.
 
 use crate::access::AccessArgs;
 use crate::commands::{
-    backup, bench, cluster, consume, dead_letters, dev, export, health, import, moving, namespace, producer,
-    prove, publish, quota, read, request, restore, role, serve, subscription, token, top, topic, user,
+    backup, bench, cluster, completion, consume, dead_letters, dev, export, health, import, moving,
+    namespace, producer, profile, prove, publish, quota, read, request, restore, role, serve, subscription,
+    token, top, topic, user,
 };
 use crate::output::Format;
 use clap::{Args, Parser, Subcommand};
 use std::time::Duration;
 
-const ABOUT: &str = "A clustered, durable publish/subscribe broker";
+/// The help heading of options that many commands share. `help` lists these options in one place.
+pub(crate) const COMMON_OPTIONS: &str = "Common options";
 
-const LONG_ABOUT: &str = "\
-Quorate is a clustered, durable publish/subscribe broker. Three nodes make a cluster; a publish is confirmed only when a \
-majority of nodes has it on disk; consumers attach to any node.";
-
-const AFTER_HELP: &str = "\
-First steps:
-  quorate dev                                       three nodes on this machine (leave it running)
-  quorate subscription create packing orders '*.paid'
-  quorate publish orders 'a book' --subject 7.paid
-  quorate consume packing --count 1
-  quorate cluster status
-
-Exit status:
-  0  done
-  1  refused by the cluster (the reason code says why), or a proof that failed
-  2  wrong usage: flags, environment, configuration file
-  3  not now: no node reachable, no majority, not confirmed in time; try again
-  4  a node cannot start here: port or data directory in use, a directory of another node, a certificate that does not work
-  5  a node stopped because its storage failed
-  6  something on this machine: a file that cannot be read, a process that cannot be started";
-
-/// What was typed.
+/// A clustered, durable publish/subscribe broker.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, about = ABOUT, long_about = LONG_ABOUT, after_help = AFTER_HELP)]
-#[command(propagate_version = true, max_term_width = 110)]
+#[command(name = "quorate", version, max_term_width = 110)]
 pub(crate) struct Cli {
-    /// For people, or one JSON document (or one per line) for scripts.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Text, env = "QUORATE_OUTPUT")]
+    #[arg(value_name = "FORMAT", help_heading = COMMON_OPTIONS)]
     pub(crate) output: Format,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
+// A new command also needs a line in the overview in `help`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run one node.
     Serve(Box<serve::ServeArgs>),
-    /// Ask a node whether it is healthy: for containers and scripts.
+    /// Check whether a node is healthy, for containers and scripts.
     Health(health::HealthArgs),
-    /// Run a cluster of three nodes on this machine, for development.
+    /// Run a three-node cluster on this machine, for development.
     Dev(dev::DevArgs),
+    /// List the saved connection settings that --profile selects.
+    Profile(profile::ProfileArgs),
+    /// Print a tab completion script for a shell.
+    Completion(completion::CompletionArgs),
+    /// Describe the common options and the exit statuses.
+    Options,
     /// Create, list, describe, configure and delete topics.
     Topic(topic::TopicArgs),
     /// Create, list, describe, bind, unbind, purge and delete subscriptions.
     Subscription(subscription::SubscriptionArgs),
     /// Create, list and delete namespaces.
     Namespace(namespace::NamespaceArgs),
-    /// Bound what tenants and users may do.
+    /// Limit the publish rate and streams of namespaces and users.
     Quota(quota::QuotaArgs),
     /// List, show and delete producers.
     Producer(producer::ProducerArgs),
     /// Create, change, list and delete users.
     User(user::UserArgs),
-    /// Create, list, show and delete roles: what users may do.
+    /// Create, list, show and delete roles, which grant permissions to users.
     Role(role::RoleArgs),
-    /// Make keys and tokens.
+    /// Create signing keys and tokens.
     Token(token::TokenArgs),
     /// Publish a message, the lines of standard input, or a file.
     Publish(publish::PublishArgs),
-    /// Publish a message and print the reply of whoever consumes it.
+    /// Publish a message and print the consumer's reply.
     Request(request::RequestArgs),
-    /// Consume from a subscription: print and ack.
+    /// Print and ack the messages of a subscription.
     Consume(consume::ConsumeArgs),
     /// Move messages from a subscription to a topic, exactly once.
     Move(moving::MoveArgs),
-    /// Deliver messages again that a subscription gave up.
+    /// Deliver the dead letters of a subscription again.
     Redrive(dead_letters::RedriveArgs),
-    /// Delete messages that a subscription gave up.
+    /// Delete the dead letters of a subscription.
     Discard(dead_letters::DiscardArgs),
-    /// Read what a topic keeps, without a subscription.
+    /// Print the retained messages of a topic without consuming them.
     Read(read::ReadArgs),
-    /// Show the cluster.
+    /// Show the cluster's status, and add, drain or remove nodes.
     Cluster(cluster::ClusterArgs),
-    /// Copy all that namespaces hold to a file, while they are in use.
+    /// Save namespaces to a file while they are in use.
     Backup(backup::BackupArgs),
-    /// Make namespaces of a backup.
+    /// Restore namespaces from a backup.
     Restore(restore::RestoreArgs),
-    /// Write messages of a topic or a subscription as lines of JSON.
+    /// Write the messages of a topic or subscription as JSON lines.
     Export(export::ExportArgs),
-    /// Publish lines of JSON, each once.
+    /// Publish JSON lines, each exactly once.
     Import(import::ImportArgs),
-    /// Watch the cluster: nodes, groups, topics and subscriptions, with their rates.
+    /// Watch the rates of nodes, groups, topics and subscriptions.
     Top(top::TopArgs),
     /// Measure throughput and latency.
     Bench(bench::BenchArgs),
-    /// Check the promise: nothing confirmed is lost, whatever minority of nodes dies.
+    /// Kill nodes under load and check that no message is lost.
     Prove(prove::ProveArgs),
 }
 
 /// How to reach a cluster.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClientArgs {
-    /// Nodes to ask, HOST:PORT, separated by commas; one that answers is enough.
+    /// Addresses of nodes; one reachable node is enough.
     #[arg(
         long,
         value_name = "HOST:PORT,…",
         env = "QUORATE_NODES",
         value_delimiter = ',',
-        default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413"
+        default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413",
+        help_heading = COMMON_OPTIONS
     )]
     pub(crate) nodes: Vec<String>,
-    /// Where topics and subscriptions are looked up.
+    /// Namespace of the topics and subscriptions.
     #[arg(long, value_name = "NAME", env = "QUORATE_NAMESPACE", default_value = "default")]
+    #[arg(help_heading = COMMON_OPTIONS)]
     pub(crate) namespace: String,
-    /// Of a namespace with several shards only this one, counted from 0 [default: all].
-    #[arg(long, value_name = "N")]
+    /// Use only this shard of the namespace, counted from 0 [default: all].
+    #[arg(long, value_name = "N", help_heading = COMMON_OPTIONS)]
     pub(crate) shard: Option<u32>,
     /// How long to try before giving up.
     #[arg(long, value_name = "DURATION", env = "QUORATE_TIMEOUT", default_value = "15s",
-          value_parser = humantime::parse_duration)]
+          value_parser = humantime::parse_duration, help_heading = COMMON_OPTIONS)]
     pub(crate) timeout: Duration,
     #[command(flatten)]
     pub(crate) access: AccessArgs,
@@ -133,7 +123,7 @@ mod tests {
 
     #[test]
     fn command_tree_is_consistent() {
-        Cli::command().debug_assert();
+        crate::help::command().debug_assert();
     }
 
     #[test]

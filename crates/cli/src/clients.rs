@@ -8,15 +8,22 @@ use quorate_client::{Client, ClientOptions};
 use quorate_types::{Entropy, NamespaceName};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A client for one command, which has reached a node.
+/// Returns a client for one command, after a node has answered.
 pub(crate) async fn connect(args: &ClientArgs) -> Result<Client, Failure> {
+    let client = unconnected(args)?;
+    client.status().await?;
+    Ok(client)
+}
+
+/// Returns a client that connects on first use.
+pub(crate) fn unconnected(args: &ClientArgs) -> Result<Client, Failure> {
     let options = ClientOptions {
         namespace: args.namespace.clone(),
         call_timeout: args.timeout,
         attempt_timeout: args.timeout.min(ClientOptions::default().attempt_timeout),
         ..args.access.options()?
     };
-    let client = Client::connect(&args.nodes, options).await?;
+    let client = Client::new(&args.nodes, options)?;
     Ok(args.shard.map_or_else(|| client.clone(), |shard| client.on_shard(shard)))
 }
 

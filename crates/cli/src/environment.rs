@@ -9,7 +9,8 @@ const PREFIX: &str = "QUORATE_";
 /// Names among `present` that begin like a setting and are none: most likely typos. Not an error, because an orchestrator
 /// may put its own there: Kubernetes describes a service called `quorate` by `QUORATE_SERVICE_HOST`, `QUORATE_PORT…`.
 pub(crate) fn unknown(present: impl Iterator<Item = String>) -> Vec<String> {
-    let known = known(&Cli::command());
+    let mut known = known(&Cli::command());
+    known.insert(crate::profiles::FILE_VARIABLE.to_owned());
     let foreign = |name: &str| {
         name.starts_with("QUORATE_PORT") || name.contains("_SERVICE_") || name.contains("_PORT_")
     };

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use thiserror::Error;
 
-/// Exit status; explained in `quorate --help`.
+/// Exit status; explained by `quorate options`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Done = 0,
@@ -40,6 +40,10 @@ pub(crate) enum Failure {
     TimedOut { after: std::time::Duration, nodes: String, last: Refusal },
     #[error("{0}")]
     Nodes(ConnectError),
+    #[error(
+        "refusing to send a password or token to {address} in plain text; use TLS with --ca, or allow it with --insecure"
+    )]
+    Insecure { address: String },
     #[error(transparent)]
     NotConfirmed(PublishError),
     #[error(transparent)]
@@ -58,7 +62,7 @@ pub(crate) enum Failure {
     CannotStart { code: &'static str, message: String },
     #[error("{message}")]
     StorageFailed { message: String },
-    #[error(transparent)]
+    #[error("{}", describe_process_error(.0))]
     Process(#[from] ProcessError),
     #[error(transparent)]
     Ports(#[from] PortsError),
@@ -112,6 +116,7 @@ impl Failure {
             Self::Malformed { .. } => "MALFORMED_MESSAGE",
             Self::Config(failure) => failure.code(),
             Self::Exposed(error) => error.code(),
+            Self::Insecure { .. } => "INSECURE",
             Self::Tls(_) => "TLS_UNUSABLE",
             Self::CannotStart { code, .. } => code,
             Self::StorageFailed { .. } => Reason::StorageFailed.code(),
@@ -141,6 +146,7 @@ impl Failure {
             Self::Refused(_) | Self::PromiseBroken(_) | Self::ClusterBroken(_) => Exit::Refused,
             Self::Malformed { .. } | Self::Differs(_) => Exit::Refused,
             Self::Config(_) | Self::Exposed(_) | Self::Usage(_) | Self::Nodes(_) => Exit::Usage,
+            Self::Insecure { .. } => Exit::Usage,
             Self::TimedOut { .. } | Self::NotConfirmed(_) | Self::NoReply(_) => Exit::Retryable,
             Self::ClusterDegraded(_) | Self::StillGoing { .. } => Exit::Retryable,
             Self::Bench(_) | Self::Inconclusive(_) | Self::Interrupted | Self::BrokeOff(_) => Exit::Retryable,
@@ -158,6 +164,19 @@ impl Failure {
             Self::ReaderGone => Exit::Done,
         }
     }
+}
+
+/// Describes a node that exited by the error that it printed, if there is one, instead of by the end of its log.
+pub(crate) fn describe_process_error(error: &ProcessError) -> String {
+    // The log is shared with earlier runs, so an error in it says nothing about a process that a signal ended.
+    if let ProcessError::Ended { name, exit, log, tail } = error
+        && exit.code().is_some_and(|code| (Exit::Usage as i32..=Exit::Machine as i32).contains(&code))
+        && let Some((_, reason)) = format!("\n{tail}").rsplit_once("\nerror: ")
+    {
+        let reason = reason.lines().next().unwrap_or_default();
+        return format!("{name} exited: {reason} (log: {})", log.display());
+    }
+    error.to_string()
 }
 
 impl From<EnvironmentError> for Failure {
@@ -243,6 +262,7 @@ impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error {
             ConnectError::Call(error) => error.into(),
+            ConnectError::Insecure { address } => Self::Insecure { address },
             other => Self::Nodes(other),
         }
     }

@@ -2,10 +2,12 @@
 
 use crate::config::{Settings, Typed};
 use crate::line::{self, LineError, Place};
+use crate::profiles::{self, Profile};
 use bytes::Bytes;
 use quorate_client::Message;
 use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::Millis;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 fn bytes(source: &mut Source<'_>) -> Bytes {
@@ -57,5 +59,26 @@ fn fuzz_config() {
         if let Ok(settings) = Settings::resolve(typed) {
             assert_eq!(Settings::resolve(settings.typed()).unwrap().typed(), settings.typed());
         }
+    });
+}
+
+/// A profiles file is read as it was written, or is refused.
+#[test]
+fn fuzz_profiles() {
+    let codec = Codec::<BTreeMap<String, Profile>, String> {
+        encode: |profiles| toml::to_string(profiles).unwrap().into_bytes(),
+        decode: |bytes| profiles::parse(&String::from_utf8_lossy(bytes)),
+    };
+    let target = Target::new(&codec);
+    run!(|source, seen| {
+        let profile = Profile {
+            nodes: vec![source.text()],
+            user: source.flip().then(|| source.text()),
+            password_file: source.flip().then(|| source.text().into()),
+            insecure: source.flip(),
+            ..Profile::default()
+        };
+        let profiles = BTreeMap::from([(source.text(), profile)]);
+        target.check(source, seen, &profiles);
     });
 }

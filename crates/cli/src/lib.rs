@@ -1,7 +1,7 @@
-//! The command line of Quorate: one binary that serves, shows, publishes, consumes, measures and proves.
+//! The `quorate` command line: runs nodes, manages clusters, and publishes and consumes messages.
 //!
-//! One file per command under `commands`. What was typed is read by `args` (and by `config` for `serve`), what comes
-//! out goes through `output`, what goes wrong through `failure`, which gives it a code and an exit status.
+//! Each command has a file under `commands`. `args` declares the arguments (`config` does for `serve`), `parse` reads them and
+//! applies profiles, `output` writes results, and `failure` gives each error a code and an exit status.
 
 mod access;
 mod args;
@@ -12,14 +12,20 @@ mod environment;
 mod failure;
 #[cfg(test)]
 mod fuzz;
+mod help;
 mod input;
 mod line;
 mod logging;
+mod not_found;
 mod output;
+mod parse;
+mod profiles;
 mod prove;
 mod run;
 mod secrets;
 mod signals;
+mod suggest;
+mod terminal;
 mod throwaway;
 
 pub use run::main;

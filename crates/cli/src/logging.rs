@@ -2,10 +2,13 @@
 
 use crate::config::{LogFormat, LogSettings};
 use crate::failure::Failure;
+use crate::terminal;
 use std::fmt;
 use std::io::IsTerminal;
+use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::format::{self, Format, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
@@ -18,21 +21,35 @@ pub(crate) fn install(settings: &LogSettings, node: u64) -> Result<(), Failure> 
         .map_err(|e| Failure::Usage(format!("log.filter {:?}: {e}", settings.filter)))?;
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match settings.format {
-        LogFormat::Text => logs.with_ansi(std::io::stderr().is_terminal()).init(),
+        LogFormat::Text if std::io::stderr().is_terminal() => {
+            logs.with_ansi(true).fmt_fields(format::debug_fn(write_escaped).delimited(" ")).init();
+        }
+        LogFormat::Text => logs.with_ansi(false).init(),
         LogFormat::Json => logs.json().event_format(OfNode::new(node)).init(),
     }
     Ok(())
 }
 
-/// JSON lines that say whose they are: those of several nodes may go to one place.
+/// Writes a field for a terminal. Fields can contain text from clients, such as the user name of a failed login.
+fn write_escaped(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+    let value = terminal::escape_line(&format!("{value:?}"));
+    if field.name() == "message" { writer.write_str(&value) } else { write!(writer, "{field}={value}") }
+}
+
+/// Adds the node id to each JSON line, because the logs of several nodes may be collected in one place.
 struct OfNode {
     node: u64,
     line: Format<format::Json>,
+    is_terminal: bool,
 }
 
 impl OfNode {
     fn new(node: u64) -> Self {
-        Self { node, line: format::format().json().flatten_event(true) }
+        Self {
+            node,
+            line: format::format().json().flatten_event(true),
+            is_terminal: std::io::stderr().is_terminal(),
+        }
     }
 }
 
@@ -49,6 +66,9 @@ where
     ) -> fmt::Result {
         let mut line = String::new();
         self.line.format_event(context, Writer::new(&mut line), event)?;
+        if self.is_terminal {
+            line = terminal::escape(line.as_bytes());
+        }
         match line.strip_prefix('{') {
             Some(rest) => write!(writer, "{{\"node_id\":{},{rest}", self.node),
             None => writer.write_str(&line),

@@ -1,19 +1,23 @@
-//! What comes out: text for people, JSON for scripts; progress on the terminal only.
+//! Writes results as text or JSON, and shows progress on a terminal.
+//!
+//! Control characters are escaped in all output to a terminal, because the text may come from other users. Files
+//! and pipes receive the exact bytes.
 
 use crate::failure::{Exit, Failure};
+use crate::terminal;
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
 
-/// Who reads the output.
+/// The format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     /// Tables and sentences.
     Text,
-    /// JSON, one document a line where there are many.
+    /// One JSON document per line.
     Json,
 }
 
@@ -21,11 +25,12 @@ pub(crate) enum Format {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
     format: Format,
+    stdout_is_terminal: bool,
 }
 
 impl Output {
     pub(crate) fn new(format: Format) -> Self {
-        Self { format }
+        Self { format, stdout_is_terminal: std::io::stdout().is_terminal() }
     }
 
     pub(crate) fn is_json(self) -> bool {
@@ -47,7 +52,16 @@ impl Output {
         if self.is_json() { self.document(&documents) } else { self.text(table(header, rows)) }
     }
 
-    /// A line of text.
+    /// Writes one line that contains text from other users. On a terminal, that text cannot start a new line.
+    pub(crate) fn line(self, text: impl AsRef<str>) -> Result<(), Failure> {
+        if self.stdout_is_terminal {
+            self.text(terminal::escape_line(text.as_ref()))
+        } else {
+            self.text(text)
+        }
+    }
+
+    /// Writes text and a line feed.
     pub(crate) fn text(self, text: impl AsRef<str>) -> Result<(), Failure> {
         self.bytes(format!("{}\n", text.as_ref()).as_bytes())
     }
@@ -59,8 +73,19 @@ impl Output {
         self.bytes(&bytes)
     }
 
-    /// Bytes as they are. Written through: a consumer must not ack what nobody can see yet.
+    /// Writes bytes, which are escaped only on a terminal.
     pub(crate) fn bytes(self, bytes: &[u8]) -> Result<(), Failure> {
+        if self.stdout_is_terminal {
+            self.unescaped(terminal::escape(bytes).as_bytes())
+        } else {
+            self.unescaped(bytes)
+        }
+    }
+
+    /// Writes bytes even if they control the terminal. The caller must have escaped any text from other users.
+    ///
+    /// Flushes at once, because `consume` must not ack a message before it is written.
+    pub(crate) fn unescaped(self, bytes: &[u8]) -> Result<(), Failure> {
         let mut stdout = std::io::stdout().lock();
         stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
             ErrorKind::BrokenPipe => Failure::ReaderGone,
@@ -68,11 +93,10 @@ impl Output {
         })
     }
 
-    /// Something to know on the way, on standard error; scripts are not bothered.
+    /// Writes a remark to standard error, unless the format is JSON.
     pub(crate) fn note(self, text: impl AsRef<str>) {
         if !self.is_json() {
-            // Nobody is left to tell that nobody listens.
-            let _ = writeln!(std::io::stderr(), "{}", text.as_ref());
+            write_to_stderr(text.as_ref());
         }
     }
 
@@ -87,7 +111,7 @@ impl Output {
         } else {
             format!("error: {code}: {message}")
         };
-        let _ = writeln!(std::io::stderr(), "{line}");
+        write_to_stderr(&line);
     }
 
     /// A spinner for long work; shown when standard error is a terminal.
@@ -111,6 +135,13 @@ impl Output {
         bar.enable_steady_tick(std::time::Duration::from_millis(120));
         bar
     }
+}
+
+fn write_to_stderr(text: &str) {
+    let mut stderr = std::io::stderr();
+    let text = if stderr.is_terminal() { terminal::escape(text.as_bytes()) } else { text.to_owned() };
+    // A failure to write to standard error cannot be reported anywhere.
+    let _ = writeln!(stderr, "{text}");
 }
 
 /// A table without lines, which is easy to read and to cut.

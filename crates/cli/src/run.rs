@@ -1,27 +1,31 @@
 //! From the command line to an exit status.
 
 use crate::args::{Cli, Command};
-use crate::commands;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
-use clap::Parser;
+use crate::parse::{Invocation, ParseError, parse};
+use crate::{commands, help, not_found};
 use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::process::ExitCode;
 
-/// Reads the command line, does what it says and tells how that ended.
+/// Parses the command line, runs the command and returns its exit status.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
-        Err(error) => {
-            // Help and version come this way, too, and are no failure. Nobody is left to tell about a closed stdout.
+    let (cli, invocation) = match parse(std::env::args_os().collect()) {
+        Ok(parsed) => parsed,
+        Err(ParseError::Arguments(error)) => {
+            // clap also reports --help and --version as errors. A failure to print cannot be reported anywhere.
             let _ = error.print();
             return if error.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() };
         }
+        Err(ParseError::Profile(output, failure)) => {
+            output.failure(&failure);
+            return failure.exit().into();
+        }
     };
     let output = Output::new(cli.output);
-    match run(cli, output) {
+    match run(cli, &invocation, output) {
         Ok(()) => Exit::Done.into(),
         Err(failure) => {
             output.failure(&failure);
@@ -30,11 +34,14 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(cli: Cli, output: Output) -> Result<(), Failure> {
+fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure> {
     let work: Pin<Box<dyn Future<Output = Result<(), Failure>>>> = match cli.command {
-        // Its settings say on how many threads it runs.
+        // `serve` builds its own runtime, with the configured number of threads.
         Command::Serve(args) => return commands::serve::run(*args, output),
         Command::Token(args) => return commands::token::run(args, output),
+        Command::Profile(args) => return commands::profile::run(&args, output),
+        Command::Completion(args) => return commands::completion::run(&args, output),
+        Command::Options => return output.text(help::common_options()),
         Command::Health(args) => Box::pin(commands::health::run(args, output)),
         Command::Dev(args) => Box::pin(commands::dev::run(args, output)),
         Command::Topic(args) => Box::pin(commands::topic::run(args, output)),
@@ -60,10 +67,15 @@ fn run(cli: Cli, output: Output) -> Result<(), Failure> {
         Command::Bench(args) => Box::pin(commands::bench::run(args, output)),
         Command::Prove(args) => Box::pin(commands::prove::run(args, output)),
     };
-    block_on(None, work)
+    block_on(None, async {
+        match work.await {
+            Ok(()) => Ok(()),
+            Err(failure) => Err(not_found::explain(failure, invocation).await),
+        }
+    })
 }
 
-/// Does this on so many threads; on as many as there are cores when it is not said.
+/// Runs `work` on a new runtime with this many threads, or with one thread per core.
 pub(crate) fn block_on(
     threads: Option<NonZeroUsize>,
     work: impl Future<Output = Result<(), Failure>>,

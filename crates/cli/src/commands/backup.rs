@@ -4,6 +4,7 @@ use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::terminal;
 use clap::Args;
 use quorate_client::{BackupError, BackupWriter, Client, CopiedNamespace, CopySource, FormatError};
 use quorate_node::SystemClock;
@@ -16,9 +17,9 @@ use tokio::fs::File;
 use tokio::io::{AsyncWrite, BufWriter};
 
 const EXAMPLES: &str = "\
-A backup holds everything of a namespace: topics with what they keep, subscriptions with what is unsettled and all their
-counters, bindings, marks, producers and message ids. What consumers hold is ready in it, and is delivered again to whoever
-goes on from it. Each shard is copied as it is at one moment, while publishing and consuming go on.
+A backup contains a namespace's topics, retained messages, subscriptions, counters, bindings, marks,
+producers and message ids. Messages that consumers hold are delivered again after a restore. Each shard is
+copied at one point in time, while publishing and consuming continue.
 
 Examples:
   quorate backup --file shop.backup --namespace shop
@@ -26,7 +27,7 @@ Examples:
   quorate backup --all --file everything.backup
   quorate backup --all | zstd > everything.backup.zst
 
-The content hash of each shard is printed: `quorate restore` prints the same, computed by the shard that was restored.";
+The command prints a content hash for each shard. `quorate restore` prints the same hashes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -102,7 +103,9 @@ async fn take<W: AsyncWrite + Unpin>(
     let mut backup = BackupWriter::begin(out, &cluster, now).await.map_err(BackupError::from)?;
     let spinner = output.spinner("copying");
     for namespace in wanted(args, &client).await? {
-        let progress = |bytes: u64| spinner.set_message(format!("{namespace}: {} KiB", bytes >> 10));
+        let progress = |bytes: u64| {
+            spinner.set_message(terminal::escape_line(&format!("{namespace}: {} KiB", bytes >> 10)))
+        };
         client.back_up(&namespace, args.source(), &mut backup, progress).await?;
     }
     spinner.finish_and_clear();

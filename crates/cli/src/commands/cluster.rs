@@ -99,7 +99,7 @@ enum ClusterCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Let a drained node serve again without restarting it.
+    /// Let a node serve that was drained; a restart does that by itself.
     Undrain {
         #[command(flatten)]
         which: Which,
@@ -112,11 +112,9 @@ enum ClusterCommand {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Which {
-    /// Id of the node.
+    /// Its id.
     node: Option<u64>,
-    /// Use the node at the first address of --nodes.
-    ///
-    /// By default, that is the node on this machine.
+    /// The node at the first of the addresses to ask: by default the one on this machine.
     #[arg(long)]
     local: bool,
 }

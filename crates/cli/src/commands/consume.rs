@@ -20,15 +20,16 @@ const LOOK_MESSAGES: u64 = 1_000;
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 const EXAMPLES: &str = "\
-Prints each message, then acks it, or does with it what a flag says. Runs until Ctrl-C, or until --count or --idle says so.
+Prints each message and acks it, unless an option says otherwise. Runs until Ctrl-C, --count or --idle ends
+it.
 
 Examples:
   quorate consume packing
   quorate consume packing --count 1 --raw            only the payload
-  quorate consume packing --idle 2s --output json    everything that is there, one JSON object a line
+  quorate consume packing --idle 2s --output json    all waiting messages, one JSON object per line
   quorate consume packing --no-ack --count 10        look, and leave everything in the queue
   quorate consume packing --reject --count 1         make a message a dead letter
-  quorate consume questions --reply-with 42          answer what `quorate request` asks";
+  quorate consume questions --reply-with 42          reply to `quorate request`";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -253,7 +254,7 @@ fn print(args: &ConsumeArgs, shown: &Shown<'_>, output: Output) -> Result<(), Fa
         return output.bytes(&raw_line(message));
     }
     let again = if attempt > 1 { format!("  (attempt {attempt})") } else { String::new() };
-    output.text(format!("{}{again}", message_line(topic, offset, message)))
+    output.line(format!("{}{again}", message_line(topic, offset, message)))
 }
 
 /// The payload and a line break.
@@ -263,10 +264,19 @@ pub(super) fn raw_line(message: &Message) -> Vec<u8> {
     line
 }
 
-/// A message for people.
+/// Formats a message as text: position, subject, key and dead-letter reason if it has them, and payload.
 pub(super) fn message_line(topic: &str, offset: u64, message: &Message) -> String {
     let subject = if message.subject.is_empty() { "-" } else { &message.subject };
-    format!("{topic}@{offset}  {subject}  {}", String::from_utf8_lossy(&message.payload))
+    let mut line = format!("{topic}@{offset}  {subject}  ");
+    if !message.key.is_empty() {
+        line += &format!("key={}  ", String::from_utf8_lossy(&message.key));
+    }
+    // The cluster appends its headers after the publisher's headers.
+    if let Some((_, reason)) = message.headers.iter().rfind(|(name, _)| name == "quorate-dead-letter-reason")
+    {
+        line += &format!("dead-letter={}  ", String::from_utf8_lossy(reason));
+    }
+    line + &String::from_utf8_lossy(&message.payload)
 }
 
 /// A message for scripts.

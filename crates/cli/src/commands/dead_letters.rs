@@ -14,8 +14,8 @@ use serde_json::json;
 const RANGES_MAX: usize = 10_000;
 
 const REDRIVE_EXAMPLES: &str = "\
-A message that fails stays in its subscription as a dead letter: one that a consumer rejected, or that had its last attempt.
-Redriven, it is delivered again, exactly once, after all messages that wait. No other subscription gets it.
+A message that was rejected or has used its last attempt stays in its subscription as a dead letter. A
+redrive appends it to the queue exactly once. Other subscriptions do not receive it.
 
 Examples:
   quorate subscription peek packing --state dead     show the dead letters
@@ -162,7 +162,8 @@ fn show(shard: Option<u32>, letter: &Peeked, output: Output) -> Result<(), Failu
         "died_ms": died.get(),
         "attempts": letter.attempts,
     });
-    output.result(text, &document)
+    // The reason can come from a header, which any publisher can set.
+    if output.is_json() { output.document(&document) } else { output.line(text) }
 }
 
 /// Why and when a message died: a dead letter of the subscription, or one that it has from a dead-letter topic.

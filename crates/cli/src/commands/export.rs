@@ -6,10 +6,13 @@ use crate::clients::{connect, each_shard};
 use crate::failure::Failure;
 use crate::line::{self, Place};
 use crate::output::Output;
+use crate::terminal;
 use clap::Args;
 use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage};
 use quorate_types::Millis;
 use serde_json::json;
+use std::io::IsTerminal;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use tokio::fs::OpenOptions;
 use tokio::io::{AsyncWrite, AsyncWriteExt, BufWriter};
@@ -18,13 +21,13 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, BufWriter};
 const PAGE: u32 = 1_000;
 
 const EXAMPLES: &str = "\
-Each line is a message: where it is, subject, key, headers and payload; bytes that are no text are base64. Changes nothing.
-What is not kept is not there: see quorate read.
+Each line describes one message: its position, subject, key, headers and payload. Binary data is written in
+base64. Only retained messages can be exported, and exporting changes nothing.
 
 Examples:
   quorate export orders --file orders.jsonl
-  quorate export orders --offset 1000 >> orders.jsonl        go on where an export ended
-  quorate export --subscription packing | jq .payload        what is unsettled in it
+  quorate export orders --offset 1000 >> orders.jsonl        continue an earlier export
+  quorate export --subscription packing | jq .payload        its unsettled messages
   quorate import orders --file orders.jsonl --producer monday";
 
 #[derive(Args, Debug)]
@@ -54,6 +57,18 @@ pub(crate) struct ExportArgs {
     client: ClientArgs,
 }
 
+/// Where the lines are written. Buffered, unlike [`Output`], because an export can have millions of lines.
+struct Destination {
+    writer: BufWriter<Box<dyn AsyncWrite + Unpin>>,
+    is_terminal: bool,
+}
+
+impl Destination {
+    fn new(writer: impl AsyncWrite + Unpin + 'static, is_terminal: bool) -> Self {
+        Self { writer: BufWriter::new(Box::new(writer)), is_terminal }
+    }
+}
+
 /// What was exported.
 #[derive(Default)]
 struct Exported {
@@ -65,13 +80,15 @@ struct Exported {
 pub(crate) async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
     let client = connect(&args.client).await?;
     if args.file == Path::new("-") {
-        let exported = export(&args, &client, BufWriter::new(tokio::io::stdout())).await?;
+        let is_terminal = std::io::stdout().is_terminal();
+        let exported = export(&args, &client, Destination::new(tokio::io::stdout(), is_terminal)).await?;
         output.note(text(&exported));
         return Ok(());
     }
     let file = OpenOptions::new().append(true).create(true).open(&args.file).await;
     let file = file.map_err(|source| Failure::Directory { path: args.file.clone(), source })?;
-    let exported = export(&args, &client, BufWriter::new(file)).await?;
+    let is_terminal = file.as_fd().is_terminal();
+    let exported = export(&args, &client, Destination::new(file, is_terminal)).await?;
     output.result(text(&exported), &json!({ "messages": exported.messages, "next_offset": exported.next }))
 }
 
@@ -82,18 +99,14 @@ fn text(exported: &Exported) -> String {
     }
 }
 
-async fn export(
-    args: &ExportArgs,
-    client: &Client,
-    mut out: impl AsyncWrite + Unpin,
-) -> Result<Exported, Failure> {
+async fn export(args: &ExportArgs, client: &Client, mut out: Destination) -> Result<Exported, Failure> {
     let mut exported = Exported::default();
     match (&args.topic, &args.subscription) {
         (Some(topic), _) => of_topic(args, topic, client, &mut out, &mut exported).await?,
         (None, Some(name)) => of_subscription(args, name, client, &mut out, &mut exported).await?,
         (None, None) => return Err(Failure::Usage("name a topic or a subscription".to_owned())),
     }
-    out.flush().await.map_err(failed)?;
+    out.writer.flush().await.map_err(failed)?;
     Ok(exported)
 }
 
@@ -101,7 +114,7 @@ async fn of_topic(
     args: &ExportArgs,
     topic: &str,
     client: &Client,
-    out: &mut (impl AsyncWrite + Unpin),
+    out: &mut Destination,
     exported: &mut Exported,
 ) -> Result<(), Failure> {
     let from = match (args.offset, args.time) {
@@ -124,7 +137,7 @@ async fn of_subscription(
     args: &ExportArgs,
     name: &str,
     client: &Client,
-    out: &mut (impl AsyncWrite + Unpin),
+    out: &mut Destination,
     exported: &mut Exported,
 ) -> Result<(), Failure> {
     let limit = args.limit.unwrap_or(u64::MAX);
@@ -148,12 +161,15 @@ async fn of_subscription(
     Ok(())
 }
 
-async fn put(topic: &str, stored: StoredMessage, out: &mut (impl AsyncWrite + Unpin)) -> Result<(), Failure> {
+async fn put(topic: &str, stored: StoredMessage, out: &mut Destination) -> Result<(), Failure> {
     let StoredMessage { offset, shard, timestamp, message } = stored;
     let place = Place { topic: topic.to_owned(), shard, offset, time_ms: timestamp.get() };
     let mut line = line::encode(place, message).map_err(|e| failed(std::io::Error::other(e)))?;
     line.push(b'\n');
-    out.write_all(&line).await.map_err(failed)
+    if out.is_terminal {
+        line = terminal::escape(&line).into_bytes();
+    }
+    out.writer.write_all(&line).await.map_err(failed)
 }
 
 fn failed(error: std::io::Error) -> Failure {

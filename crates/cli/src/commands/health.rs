@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate health                                            whether the node on this machine serves
-  quorate health --url http://127.0.0.1:7431/healthz        whether its process works";
+  quorate health                                            check that the local node is serving
+  quorate health --url http://127.0.0.1:7431/healthz        check that its process is alive";
 
 /// The answer is a line or two; more is cut.
 const ANSWER_BYTES_MAX: u64 = 4096;

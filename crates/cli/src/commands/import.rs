@@ -25,16 +25,16 @@ const WINDOW: usize = 1_000;
 const WINDOW_BYTES: usize = 64 << 20;
 
 const EXAMPLES: &str = "\
-Takes lines as `quorate export` writes them, or by hand: {\"subject\": \"a.b\", \"payload\": \"text\"}. Fields: subject, key, headers
-(a list of name and value), payload, message_id, ttl_ms, deliver_at_ms, delay_ms, priority; key_base64, value_base64 and
-payload_base64 for what is no text. Where an exported message was is not looked at.
+Reads lines in the format of `quorate export`, such as {\"subject\": \"a.b\", \"payload\": \"text\"}. The
+fields are subject, key, headers (a list of name and value), payload, message_id, ttl_ms, deliver_at_ms,
+delay_ms and priority. Use key_base64, value_base64 and payload_base64 for binary data. The position of an
+exported message is ignored.
 
-The lines are numbered, and published under their numbers by a producer. So an import that was stopped anywhere is repeated
-with the same lines and the same --producer, and stores each line once. Other lines need another producer.
+To continue an interrupted import, repeat it with the same lines and the same --producer. Each line is
+stored once. Use another producer for other lines.
 
-A line that is refused (BACKLOG_FULL, say) has used up its number, and is refused alike when it comes again. The import ends with it:
-what is not stored goes to a file, the lines that were refused first. When what they were refused for is mended, import that file as
-another producer.
+If a line is refused, for example with BACKLOG_FULL, the import stops and writes the lines that were not
+stored to a file. Fix the cause, then import that file with another producer.
 
 Examples:
   quorate import orders --file orders.jsonl --producer monday

@@ -102,7 +102,7 @@ async fn peek_at(
             } else {
                 let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
                 let state = state_text(peeked.attempts, &peeked.state);
-                output.text(format!("{on}{}  {line}  ({state})", peeked.position))?;
+                output.line(format!("{on}{}  {line}  ({state})", peeked.position))?;
             }
         }
         next = page.next_position;
@@ -121,28 +121,29 @@ fn peeked_document(shard: Option<u32>, peeked: &Peeked) -> Value {
 
 pub(super) async fn trace(args: TraceArgs, output: Output) -> Result<(), Failure> {
     let traced = connect(&args.client).await?.trace(&args.topic, args.offset, args.linearizable).await?;
-    output.result(
-        trace_text(&args.topic, args.offset, &traced),
-        &trace_document(&args.topic, args.offset, &traced),
-    )
+    if output.is_json() {
+        return output.document(&trace_document(&args.topic, args.offset, &traced));
+    }
+    trace_lines(&args.topic, args.offset, &traced).iter().try_for_each(|line| output.line(line))
 }
 
-fn trace_text(topic: &str, offset: u64, traced: &Traced) -> String {
-    let mut text = match &traced.message {
-        Some(stored) => format!(
-            "{}\nstored         {}\nentry          {} of group {}",
+fn trace_lines(topic: &str, offset: u64, traced: &Traced) -> Vec<String> {
+    let mut lines = match &traced.message {
+        Some(stored) => vec![
             message_line(topic, offset, &stored.message),
-            time::millis(stored.timestamp.get()),
-            traced.index,
-            traced.group
-        ),
-        None => format!("{topic}@{offset}  is not kept any more: whoever got it has settled it"),
+            format!("stored         {}", time::millis(stored.timestamp.get())),
+            format!("entry          {} of group {}", traced.index, traced.group),
+        ],
+        None => vec![format!("{topic}@{offset}  is no longer retained")],
     };
-    text += &format!("\nremembered     since {}", time::millis(traced.remembers_since.get()));
-    for route in &traced.routes {
-        text += &format!("\n{:<15}{}", route.subscription, route_text(route));
-    }
-    text
+    lines.push(match traced.remembers_since.get() {
+        0 => "history        complete".to_owned(),
+        since => format!("history        only since {}", time::millis(since)),
+    });
+    lines.extend(
+        traced.routes.iter().map(|route| format!("{:<14} {}", route.subscription, route_text(route))),
+    );
+    lines
 }
 
 fn route_text(route: &TraceRoute) -> String {
@@ -157,7 +158,7 @@ fn route_text(route: &TraceRoute) -> String {
         }
         v1::TraceOutcome::NotReached => "not reached yet".to_owned(),
         v1::TraceOutcome::Ended => String::new(),
-        v1::TraceOutcome::Gone => "settled before that is remembered, or never routed".to_owned(),
+        v1::TraceOutcome::Gone => "settled before the history begins, or never routed".to_owned(),
         v1::TraceOutcome::Unknown | v1::TraceOutcome::Unspecified => "not known".to_owned(),
     };
     let over = route.ended.iter().map(ended_text);
@@ -344,13 +345,13 @@ mod tests {
             ],
         };
         assert_eq!(
-            trace_text("orders", 3, &traced),
+            trace_lines("orders", 3, &traced).join("\n"),
             "orders@3  7.paid  a book\n\
              stored         1970-01-01T00:00:01.000Z\n\
              entry          8 of group 1\n\
-             remembered     since 1970-01-01T00:00:00.500Z\n\
+             history        only since 1970-01-01T00:00:00.500Z\n\
              packing        at position 5, leased to 4.9 on node 2 until 1970-01-01T00:00:01.500Z, attempts 2 (selected by #)\n\
-             audit          settled before that is remembered, or never routed (selected by #)\n\
+             audit          settled before the history begins, or never routed (selected by #)\n\
              billing        acked at 1970-01-01T00:00:01.200Z in attempt 2 by consumer 4.9; \
              dropped (backlog_full) at 1970-01-01T00:00:01.400Z (selected by #)"
         );

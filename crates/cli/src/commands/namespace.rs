@@ -9,7 +9,8 @@ use quorate_client::v1;
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A namespace keeps topics and subscriptions apart from others. `default` is always there and needs no naming.
+A namespace separates its topics and subscriptions from those of other namespaces. Commands use the
+namespace `default` unless --namespace is given.
 
 Examples:
   quorate namespace create shop

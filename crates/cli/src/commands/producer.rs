@@ -10,8 +10,8 @@ use quorate_client::v1;
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A producer is a publisher with a name: what it publishes has numbers, and a number is stored once, though the program is \
-killed and started again. It begins with `quorate publish --producer NAME`.
+A producer is a named publisher that numbers its messages. Each number is stored once, even if the program
+is killed and restarted. `quorate publish --producer NAME` creates a producer.
 
 Examples:
   quorate producer list

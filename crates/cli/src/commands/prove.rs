@@ -16,12 +16,12 @@ use std::time::Duration;
 const NODE_ARGUMENTS: &[&str] = &["--disk-free-bytes-min=0"];
 
 const EXAMPLES: &str = "\
-The promise: a confirmed message is never lost, never stored twice, never delivered again after its ack is committed,
-and one publisher's messages come in order, whatever minority of nodes dies, however often.
+Checks that a confirmed message is never lost, stored twice, or delivered again after its ack is committed,
+and that each publisher's messages arrive in order.
 
-This starts three real nodes in a temporary directory, publishes and consumes through all of them, and meanwhile
-kills (kill -9), pauses (SIGSTOP) and restarts random nodes. Then it heals, drains, reads everything back and prints
-the books. Exit status 0: the promise was kept; 1: it was broken (logs are kept); 3: nothing could be proven.
+Starts three nodes in a temporary directory, and publishes and consumes through all of them while it kills,
+pauses and restarts nodes at random. Then it reads everything back and prints a report. The exit status is 0
+if all checks passed, 1 if one failed (the logs are kept), and 3 if the run was inconclusive.
 
 Examples:
   quorate prove                                     60 s, a new seed

@@ -30,13 +30,13 @@ Examples:
   quorate publish orders --file order.json --key customer-7 --header content-type=application/json
   seq 1000 | quorate publish numbers                each line is a message
   quorate publish numbers --file numbers.txt --lines
-  quorate publish payments '100' --message-id invoice-7     (once, where the topic has --message-id-window)
-  quorate publish reminders 'call back' --delay 1h             (quorate topic cancel takes it back)
+  quorate publish payments '100' --message-id invoice-7     stored once if the topic has --message-id-window
+  quorate publish reminders 'call back' --delay 1h          `quorate topic cancel` cancels it
   quorate publish numbers --file numbers.txt --lines --producer ingest --sequence 1
 
-The last one stores each line once, though it is killed anywhere and started again: line 1 is number 1 of the producer \
-`ingest`, and a number that was used before is not stored again. A number that was refused is used, too, and refused alike \
-when it comes again. Of two that publish as the same producer, the one that began last goes on (PRODUCER_FENCED).";
+The last example stores each line once, even if the command is killed and run again: line 1 has sequence
+number 1 of the producer `ingest`, and each number is stored once. A refused number is refused again when it
+is repeated. If two commands use the same producer, the earlier one fails with PRODUCER_FENCED.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -9,8 +9,8 @@ use quorate_client::v1::{self, quota::Of};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A quota is a bound of each node: what comes through a node may use the whole of it there. Publishers that are too fast
-are slowed down; a stream of a publisher or consumer that is one too many is refused (QUOTA_EXCEEDED).
+Each node enforces a quota separately. Publishers that exceed a rate are slowed down. Streams beyond the
+limit are refused with QUOTA_EXCEEDED.
 
 Examples:
   quorate quota set --of-namespace shop --messages-per-second 5000 --bytes-per-second 10000000

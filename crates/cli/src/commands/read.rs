@@ -12,11 +12,11 @@ use quorate_types::Millis;
 use serde_json::Value;
 
 const EXAMPLES: &str = "\
-Changes nothing: no subscription, no ack. What all subscriptions have settled is gone unless the topic has a
-retention (quorate topic create --help).
+Reading changes nothing and needs no subscription. A message that all subscriptions have settled can be read
+only if the topic has a retention limit (see `quorate topic create --help`).
 
 Examples:
-  quorate read orders                                 everything that is kept
+  quorate read orders                                 all retained messages
   quorate read orders --last 10
   quorate read orders --offset 1000 --limit 5
   quorate read orders --key customer-7                only messages with this key
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: ReadArgs, output: Output) -> Result<(), Failure> {
         } else if args.raw {
             output.bytes(&raw_line(&stored.message))?;
         } else {
-            output.text(message_line(&args.topic, stored.offset, &stored.message))?;
+            output.line(message_line(&args.topic, stored.offset, &stored.message))?;
         }
     }
     Ok(())

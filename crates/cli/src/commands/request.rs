@@ -10,8 +10,8 @@ use quorate_client::Message;
 use serde_json::{Map, Value};
 
 const EXAMPLES: &str = "\
-Publishes the request as any other message and prints the reply. The reply is not stored: when none comes within --timeout, the \
-request may have been processed all the same.
+Publishes the request like any other message and prints the reply. Replies are not stored. If no reply
+arrives within --timeout, the request may still have been processed.
 
 Examples:
   quorate request questions 'six times nine'

@@ -13,8 +13,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
-A namespace of that name must not be there, or be empty. It is closed (NAMESPACE_RESTORING) until all of it is there, and what
-each shard holds then is compared with what was copied. When anything fails nothing is left of it.
+The target namespace must not exist, or must be empty. It refuses requests with NAMESPACE_RESTORING until
+the restore is complete. Each restored shard is compared with the backup. A failed restore leaves no data
+behind.
 
 Examples:
   quorate restore --file shop.backup

@@ -9,9 +9,10 @@ use quorate_client::{Reason, Refusal, v1};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A grant is PERMISSIONS@NAMESPACE:NAMES. Permissions are publish, consume, configure and administer, with commas between them. The
-namespace * is all of them. Names of topics and subscriptions are taken as words between dots: * is one word, # any number of
-them. NAMESPACE: may be left out (default), and so may :NAMES (all of them).
+A grant is PERMISSIONS@NAMESPACE:NAMES. PERMISSIONS is a comma-separated list of publish, consume, configure
+and administer. The namespace * means all namespaces. NAMES is a filter over the names of topics and
+subscriptions: * matches one word between dots, and # any number of words. NAMESPACE defaults to `default`,
+and NAMES to all names.
 
 Examples:
   quorate role put clerk publish,consume@shop:orders.#

@@ -14,8 +14,8 @@ use std::time::Duration;
 const STOP_WITHIN: Duration = Duration::from_millis(9_500);
 
 const EXAMPLES: &str = "\
-A setting is taken from the flag, else from the environment, else from the file, else it has its default:
-see them all with --print-config, whose output is a valid file.
+Options override environment variables, which override the configuration file. --print-config shows the
+resulting settings as a valid configuration file.
 
 Examples:
   quorate serve                                     one node alone, data in ./quorate-data

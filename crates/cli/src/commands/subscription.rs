@@ -3,6 +3,7 @@
 pub(super) mod backlog;
 pub(super) mod binding;
 mod place;
+mod seek;
 mod settings;
 mod show;
 
@@ -19,17 +20,17 @@ use serde_json::json;
 use settings::{ConfigureArgs, Settings};
 
 const EXAMPLES: &str = "\
-A subscription gets each message once that matches one of its bindings. A binding is a topic and a filter over
-subjects: '*' stands for one word, '#' for any number of words.
+A subscription receives each message that matches one of its bindings, once. A binding is a topic and a
+subject filter: '*' matches one word, and '#' any number of words.
 
 Examples:
   quorate subscription create packing orders '*.paid'     create, and bind to orders where *.paid matches
-  quorate subscription create archive orders              everything of orders
+  quorate subscription create archive orders              all messages of orders
   quorate subscription create careful orders --max-attempts 5 --backoff exponential:1s:10m --dead-letter-topic failed
   quorate subscription create ledger orders --kind failover    one consumer at a time, others stand by
-  quorate subscription create billing orders --kind key-shared     many consumers, each key in its order
+  quorate subscription create billing orders --kind key-shared     many consumers, ordered per key
   quorate subscription create latest orders --backlog-messages-max 1000 --when-full drop-oldest
-  quorate subscription create audit orders --start earliest     also everything that orders keeps
+  quorate subscription create audit orders --start earliest     including retained messages
   quorate subscription bind archive returns '#'
   quorate subscription bind vip orders --header tier=gold --header tier=platinum --match any
   quorate subscription configure packing --max-attempts 5 --lease-timeout 2m
@@ -253,9 +254,7 @@ pub(crate) async fn run(args: SubscriptionArgs, output: Output) -> Result<(), Fa
             output.result(text, &json!({ "subscription": name, "purged": messages }))
         }
         SubscriptionCommand::Seek { subscription: name, to, client } => {
-            let messages = connect(&client).await?.seek_subscription(&name, to).await?;
-            let text = format!("{name} is moved; {messages} messages taken out of it");
-            output.result(text, &json!({ "subscription": name, "purged": messages }))
+            seek::run(&connect(&client).await?, &name, to, client.timeout, output).await
         }
         SubscriptionCommand::Mark { subscription: name, mark, client } => {
             connect(&client).await?.mark_subscription(&name, &mark).await?;

@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const EXAMPLES: &str = "\
-Nodes take tokens that somebody signed whose public keys they have (auth.jwks_file): an identity provider, or you with a key of
-your own. None of these commands talks to a node.
+Nodes accept tokens that are signed with a key from auth.jwks_file. The signer can be an identity provider,
+or you with your own key. These commands do not connect to a node.
 
 Examples:
-  quorate token keys --key-file issuer.pem --jwks-file jwks.json     make a key, and what the nodes need of it
+  quorate token keys --key-file issuer.pem --jwks-file jwks.json     create a key and its public key set
   quorate token create --key-file issuer.pem --issuer ops --audience quorate --subject ann --role clerk --valid 8h > ann.token
   quorate token show ann.token
   quorate publish orders hello --token-file ann.token --ca ca.crt";

@@ -17,14 +17,14 @@ const EXAMPLES: &str = "\
 Examples:
   quorate topic create orders
   quorate topic create audit --retention-age 7d --retention-bytes 10GB
-  quorate topic create prices --compact                       the newest price of each key is kept for ever
-  quorate topic create payments --message-id-window 2m        what is published again under its id is not stored again
+  quorate topic create prices --compact                       keep the newest price of each key forever
+  quorate topic create payments --message-id-window 2m        store each message id only once
   quorate topic list --output json
   quorate topic configure audit --retention-age 30d --retention-bytes none
   quorate topic trace orders 1000
   quorate topic create clicks --namespace shop --spread       on all shards of the namespace, by key
-  quorate topic create incoming --alternate-topic audit       what nothing is bound for goes to audit
-  quorate topic bind orders audit '*.paid'                    what is paid goes to audit, too
+  quorate topic create incoming --alternate-topic audit       send unmatched messages to audit
+  quorate topic bind orders audit '*.paid'                    also send paid orders to audit
   quorate topic unbind orders audit '*.paid'";
 
 #[derive(Args, Debug)]

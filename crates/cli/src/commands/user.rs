@@ -1,22 +1,22 @@
 //! `quorate user …`
 
 use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::{connect, unconnected};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::secrets;
 use clap::{Args, Subcommand};
-use quorate_client::v1;
+use quorate_client::{Client, v1};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
-Passwords are asked for on the terminal, or come from a file or from standard input: never from an argument.
+Passwords are read from the terminal, a file or standard input, never from an argument.
 
 Examples:
   quorate user add ann --role clerk --user admin --password-file admin.txt --ca ca.crt
   quorate user add robot --role clerk --new-password-file robot.txt
-  quorate user add shop.example.com --role clerk --no-password      comes with a certificate or a token
+  quorate user add shop.example.com --role clerk --no-password      logs in with a certificate or a token
   quorate user password ann
   quorate user roles ann clerk reader
   quorate user list
@@ -40,10 +40,11 @@ struct NewPassword {
 }
 
 impl NewPassword {
-    fn read(&self, user: &str) -> Result<Option<String>, Failure> {
+    fn read(&self, user: &str, client: &Client) -> Result<Option<String>, Failure> {
         if self.no_password {
             return Ok(None);
         }
+        client.check_can_send_password()?;
         secrets::new_password(user, self.new_password_file.as_deref()).map(Some)
     }
 }
@@ -102,13 +103,15 @@ enum UserCommand {
 pub(crate) async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
     match args.command {
         UserCommand::Add { name, roles, password, client } => {
-            let password = password.read(&name)?;
-            connect(&client).await?.create_user(&name, password.as_deref(), &roles).await?;
+            let client = unconnected(&client)?;
+            let password = password.read(&name, &client)?;
+            client.create_user(&name, password.as_deref(), &roles).await?;
             output.result(format!("user {name} is created"), &json!({ "user": name, "roles": roles }))
         }
         UserCommand::Password { name, password, client } => {
-            let password = password.read(&name)?;
-            connect(&client).await?.change_password(&name, password.as_deref()).await?;
+            let client = unconnected(&client)?;
+            let password = password.read(&name, &client)?;
+            client.change_password(&name, password.as_deref()).await?;
             output.result(format!("the password of user {name} is changed"), &json!({ "user": name }))
         }
         UserCommand::Roles { name, roles, client } => {
@@ -132,7 +135,7 @@ pub(crate) async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
         UserCommand::Whoami { client } => {
             let v1::WhoAmIResponse { user, roles } = connect(&client).await?.who_am_i().await?;
             let text = match user.as_str() {
-                "" => "nobody needs to say who they are here: everything is permitted".to_owned(),
+                "" => "this cluster does not require a login; everything is permitted".to_owned(),
                 user => format!("{user}, with the roles: {}", roles.join(", ")),
             };
             output.result(text, &json!({ "user": user, "roles": roles }))

@@ -1,8 +1,12 @@
-//! The ledger as it is printed.
+//! The report that `quorate prove` prints.
 
 use super::nemesis::Done;
 use super::verdict::{Counts, Violations};
 use serde::Serialize;
+use std::fmt::Display;
+
+/// Faults are injected only into a cluster of this size.
+const NODES: u64 = 3;
 
 /// The result of a trial.
 #[derive(Clone, Debug, Serialize)]
@@ -34,11 +38,13 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn new(
-        counts: Counts,
+        mut counts: Counts,
         mut violations: Violations,
         longest_gap: std::time::Duration,
         done: Done,
     ) -> Self {
+        // A message that is still unanswered at the end has an unknown outcome too.
+        counts.unknown = counts.sent.saturating_sub(counts.confirmed + counts.refused);
         violations.nodes_ended += done.ended_by_themselves;
         Self {
             seed: None,
@@ -59,72 +65,108 @@ impl Report {
         }
     }
 
-    /// The ledger for people: what happened, then what must be zero.
+    /// Formats the report. Indented numbers add up to the number above them.
     pub(crate) fn text(&self) -> String {
-        let (c, v) = (&self.counts, &self.violations);
+        [self.fault_lines(), self.message_lines(), self.violation_lines()]
+            .map(|lines| lines.join("\n"))
+            .join("\n\n")
+    }
+
+    fn fault_lines(&self) -> Vec<String> {
+        let together = NODES * self.full_stops;
         let mut lines = vec![
-            line("kills", self.kills, &format!("{} of them with all nodes at once", 3 * self.full_stops)),
-            line("pauses", self.pauses, ""),
-            line("sent", c.sent, &format!("by {} publishers", self.publishers)),
-            line("confirmed", c.confirmed, ""),
-            line("refused", c.refused, "for sure not stored"),
-            line("unknown", c.unknown, "no answer in time: stored once, or not"),
-            line("delivered", c.delivered, &format!("to {} subscriptions", self.subscriptions)),
-            line("redelivered", c.redelivered, "not acked before"),
-            line("acked", c.acked, ""),
+            line("kills", self.kills, "nodes killed with SIGKILL and restarted"),
+            line("  one node", self.kills.saturating_sub(together), "the other nodes kept running"),
+            line("  all nodes", together, &format!("{} x {NODES} nodes at once", self.full_stops)),
+            line("pauses", self.pauses, "nodes frozen with SIGSTOP and resumed"),
         ];
-        if let Some(kills) = self.worker_kills {
-            lines.push(line("worker kills", kills, ""));
-            lines.push(line("moved by workers", c.moved, "published on and acked in one commit"));
+        lines.extend(
+            self.worker_kills.map(|kills| line("worker kills", kills, "workers killed and restarted")),
+        );
+        let outage = format!("{:.1} s", seconds(self.longest_time_without_confirm_ms));
+        lines.push(line("longest outage", outage, "longest time without any confirm"));
+        lines
+    }
+
+    fn message_lines(&self) -> Vec<String> {
+        let (counts, subscriptions) = (&self.counts, self.subscriptions as u64);
+        let first = counts.delivered.saturating_sub(counts.redelivered);
+        let of_confirmed =
+            (subscriptions * counts.confirmed).saturating_sub(self.violations.lost_undelivered);
+        let expected = match self.violations.lost_undelivered {
+            0 => format!("{} confirmed x {subscriptions} subscriptions", counts.confirmed),
+            lost => format!("{} confirmed x {subscriptions} subscriptions - {lost} lost", counts.confirmed),
+        };
+        let mut lines = vec![
+            line("sent", counts.sent, &format!("messages from {} publishers", self.publishers)),
+            line("  confirmed", counts.confirmed, "must be stored exactly once"),
+            line("  refused", counts.refused, "must not be stored"),
+            line("  unknown", counts.unknown, "no answer in time; may be stored, at most once"),
+            line("delivered", counts.delivered, "deliveries to consumers"),
+            line("  of confirmed", of_confirmed, &expected),
+            line("  of unknown", first.saturating_sub(of_confirmed), "stored, although the confirm was lost"),
+            line("  redelivered", counts.redelivered, "repeated because a fault came before the ack"),
+            line("acks", first, "one per delivery, not counting redeliveries"),
+            line("  answered", counts.acked, "the consumer learned that the ack is committed"),
+            line("  unanswered", first.saturating_sub(counts.acked), "a fault cut off the ack or its answer"),
+        ];
+        if self.worker_kills.is_some() {
+            let of_confirmed =
+                counts.confirmed.saturating_sub(self.violations.lost_unmoved).min(counts.moved);
+            lines.extend([
+                line("moved by workers", counts.moved, "published to a second topic and acked in one commit"),
+                line("  of confirmed", of_confirmed, "must equal the number of confirmed messages"),
+                line("  of unknown", counts.moved - of_confirmed, "stored, although the confirm was lost"),
+            ]);
         }
-        lines.extend([
-            format!(
-                "{:<24}{:>10.1} s",
-                "longest without confirm",
-                seconds(self.longest_time_without_confirm_ms)
-            ),
-            String::new(),
-            line(
-                "lost",
-                self.lost,
-                &parts(&[
-                    ("undelivered", v.lost_undelivered),
-                    ("not stored", v.lost_stored),
-                    ("not moved", v.lost_unmoved),
-                ]),
-            ),
-            line(
-                "duplicates",
-                self.duplicates,
-                &parts(&[
-                    ("stored twice", v.stored_twice),
-                    ("delivered after ack", v.delivered_after_ack),
-                    ("moved twice", v.moved_twice),
-                ]),
-            ),
-            line("out of order", self.out_of_order, ""),
-        ]);
-        let rare = [
-            ("leased twice", v.leased_twice),
-            ("offset clashes", v.offset_clash),
-            ("phantoms", v.phantom),
-            ("corrupt", v.corrupt),
-            ("counters not adding up", v.not_conserved),
-            ("replicas that differ", v.replicas_differ),
-            ("nodes that ended", v.nodes_ended),
-        ];
-        lines.extend(rare.iter().filter(|(_, n)| *n > 0).map(|(name, n)| line(name, *n, "")));
-        lines.join("\n")
+        lines
+    }
+
+    /// The numbers that must be zero. Causes and rare violations are shown only if they occurred.
+    fn violation_lines(&self) -> Vec<String> {
+        let found = &self.violations;
+        let occurred = |rows: &[(&str, u64, &str)]| -> Vec<String> {
+            rows.iter()
+                .filter(|row| row.1 > 0)
+                .map(|(name, count, meaning)| line(name, count, meaning))
+                .collect()
+        };
+        let mut lines = vec![line("lost", self.lost, "confirmed, but missing; must be 0")];
+        lines.extend(occurred(&[
+            ("  undelivered", found.lost_undelivered, "never delivered to a subscription"),
+            ("  not stored", found.lost_stored, "missing when the topic was read back"),
+            ("  not moved", found.lost_unmoved, "never moved by a worker"),
+        ]));
+        lines.push(line(
+            "duplicates",
+            self.duplicates,
+            "stored twice, or delivered after the ack; must be 0",
+        ));
+        lines.extend(occurred(&[
+            ("  stored twice", found.stored_twice, "one message at two offsets"),
+            ("  delivered after ack", found.delivered_after_ack, "delivered although the ack was committed"),
+            ("  moved twice", found.moved_twice, "published twice by workers"),
+        ]));
+        lines.push(line(
+            "out of order",
+            self.out_of_order,
+            "overtaken by the publisher's later messages; must be 0",
+        ));
+        lines.extend(occurred(&[
+            ("leased twice", found.leased_twice, "one attempt delivered to two consumers"),
+            ("offset clashes", found.offset_clash, "two messages at one offset"),
+            ("phantoms", found.phantom, "refused, but stored"),
+            ("corrupt", found.corrupt, "content that no publisher sent"),
+            ("counters not adding up", found.not_conserved, "subscriptions with inconsistent counters"),
+            ("replicas that differ", found.replicas_differ, "same log, but different state"),
+            ("nodes that ended", found.nodes_ended, "exited without being killed"),
+        ]));
+        lines
     }
 }
 
-fn line(name: &str, count: u64, remark: &str) -> String {
-    format!("{name:<24}{count:>10}  {remark}").trim_end().to_owned()
-}
-
-fn parts(parts: &[(&str, u64)]) -> String {
-    let parts = parts.iter().filter(|(_, n)| *n > 0).map(|(name, n)| format!("{n} {name}"));
-    parts.collect::<Vec<_>>().join(", ")
+fn line(name: &str, value: impl Display, meaning: &str) -> String {
+    format!("{name:<22}{value:>9}  {meaning}")
 }
 
 #[expect(clippy::cast_precision_loss, reason = "shown with one digit")]
@@ -136,6 +178,37 @@ fn seconds(ms: u64) -> f64 {
 mod tests {
     use super::*;
     use std::time::Duration;
+
+    #[test]
+    fn every_number_is_explained_and_parts_add_up() {
+        let counts = Counts {
+            sent: 100,
+            confirmed: 90,
+            refused: 4,
+            unknown: 5,
+            delivered: 190,
+            redelivered: 7,
+            acked: 170,
+            moved: 92,
+        };
+        let violations = Violations { lost_undelivered: 1, stored_twice: 2, ..Violations::default() };
+        let done = Done { kills: 5, full_stops: 1, ..Done::default() };
+        let report = Report::new(counts, violations, Duration::ZERO, done);
+        let text = Report { subscriptions: 2, worker_kills: Some(3), ..report }.text();
+        let mut totals: Vec<(u64, Vec<u64>)> = Vec::new();
+        for line in text.lines().filter(|line| !line.is_empty() && !line.contains("outage")) {
+            assert!(line.len() > 40, "no explanation: {line}");
+            let number = line[22..31].trim().parse().unwrap();
+            if line.starts_with(' ') {
+                totals.last_mut().unwrap().1.push(number);
+            } else {
+                totals.push((number, Vec::new()));
+            }
+        }
+        totals.retain(|(_, parts)| !parts.is_empty());
+        assert_eq!(totals.len(), 7, "{text}");
+        assert!(totals.iter().all(|(total, parts)| *total == parts.iter().sum::<u64>()), "{text}");
+    }
 
     #[test]
     fn one_violation_of_any_kind_breaks_the_promise() {

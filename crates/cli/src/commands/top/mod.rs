@@ -17,10 +17,10 @@ use tokio::time::sleep;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate top                              until Ctrl-C, anew every two seconds
-  quorate top --once                       one look, for a script or a report
+  quorate top                              update every two seconds until Ctrl-C
+  quorate top --once                       print once, for a script or a report
   quorate top --interval 10s --rows 30
-  quorate top --output json                one document a line";
+  quorate top --output json                one document per line";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -1,8 +1,9 @@
-//! A look as text: drawn over the one before where somebody watches, one after the other where nobody does.
+//! Prints the updates of `top`. On a terminal, each update replaces the previous one.
 
 use super::rates::{Frame, GroupRow, NodeRow, SubscriptionRow, TopicRow};
 use crate::failure::Failure;
 use crate::output::{Output, table};
+use crate::terminal;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 
@@ -36,17 +37,17 @@ impl Screen {
         }
         let enter = if self.entered { "" } else { ENTER };
         self.entered = true;
-        // Line by line over what is there, so that nothing flickers.
-        let lines = text.replace('\n', &format!("{CLEAR_LINE}\n"));
-        self.output.bytes(format!("{enter}{HOME}{lines}{CLEAR_LINE}\n{CLEAR_BELOW}").as_bytes())
+        // Overwriting line by line avoids flicker.
+        let lines = terminal::escape(text.as_bytes()).replace('\n', &format!("{CLEAR_LINE}\n"));
+        self.output.unescaped(format!("{enter}{HOME}{lines}{CLEAR_LINE}\n{CLEAR_BELOW}").as_bytes())
     }
 }
 
 impl Drop for Screen {
     fn drop(&mut self) {
         if self.entered {
-            // Nobody is left to tell that it is gone.
-            drop(self.output.bytes(LEAVE.as_bytes()));
+            // A failure to restore the terminal cannot be reported anywhere.
+            drop(self.output.unescaped(LEAVE.as_bytes()));
         }
     }
 }

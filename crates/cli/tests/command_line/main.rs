@@ -1,16 +1,28 @@
-//! The binary without a cluster: help, exit statuses, configuration.
+//! The binary as a user sees it: help, exit statuses, configuration, profiles, and commands against `quorate dev`.
 #![allow(clippy::unwrap_used, reason = "a test may panic, and its helper functions with it")]
+
+mod dev;
+mod help;
+mod messages;
+mod profiles;
+#[cfg(target_os = "linux")]
+mod terminal;
 
 use std::path::Path;
 use std::process::{Command, Output};
 
 fn quorate(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
+    command(arguments).envs(environment.iter().copied()).output().unwrap()
+}
+
+fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    // What the developer has set must not decide a test.
+    // The developer's environment must not affect a test.
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
         command.env_remove(name);
     }
-    command.args(arguments).envs(environment.iter().copied()).output().unwrap()
+    command.args(arguments);
+    command
 }
 
 fn stdout(output: &Output) -> String {
@@ -31,7 +43,7 @@ fn written(dir: &Path, name: &str, text: &str) -> String {
 fn help_teaches_and_exits_0() {
     let help = quorate(&["--help"], &[]);
     assert_eq!(help.status.code(), Some(0));
-    for taught in ["quorate dev", "Exit status", "QUORATE_OUTPUT", "prove"] {
+    for taught in ["quorate dev", "quorate options", "prove"] {
         assert!(stdout(&help).contains(taught), "{taught} is not in the help");
     }
     for command in [

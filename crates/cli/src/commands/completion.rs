@@ -1,0 +1,27 @@
+//! `quorate completion`
+
+use crate::args::Cli;
+use crate::failure::Failure;
+use crate::output::Output;
+use clap::{Args, CommandFactory};
+use clap_complete::Shell;
+
+const EXAMPLES: &str = "\
+Examples:
+  echo 'source <(quorate completion bash)' >> ~/.bashrc
+  echo 'source <(quorate completion zsh)' >> ~/.zshrc        after compinit
+  quorate completion fish > ~/.config/fish/completions/quorate.fish";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct CompletionArgs {
+    /// Shell to print the script for.
+    shell: Shell,
+}
+
+pub(crate) fn run(args: &CompletionArgs, output: Output) -> Result<(), Failure> {
+    // clap_complete panics if a write fails, so it writes to memory.
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut Cli::command(), "quorate", &mut script);
+    output.bytes(&script)
+}

@@ -1,0 +1,112 @@
+//! The certificates and the password of `quorate dev --auth`.
+
+use crate::failure::Failure;
+use crate::secrets;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_client::{Client, ClientOptions, Credentials};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use ring::rand::{SecureRandom, SystemRandom};
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// The nodes create the first user within a second or two of becoming ready.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Each attempt costs a node one password hash.
+const LOGIN_INTERVAL: Duration = Duration::from_millis(200);
+/// 144 bits, which are 24 characters in base64.
+const PASSWORD_BYTES: usize = 18;
+
+/// The files that the nodes need for authentication.
+pub(super) struct AuthFiles {
+    /// Deleted when `dev` stops. The key of the authority is never written, so no further certificate can be issued.
+    certificates: TempDir,
+    /// Kept with the data, because the cluster remembers the password.
+    pub(super) password_file: PathBuf,
+    is_password_new: bool,
+}
+
+impl AuthFiles {
+    /// Creates new certificates in `dir`, and a password unless `dir` already has one.
+    pub(super) fn create(dir: &Path) -> Result<Self, Failure> {
+        let create = || {
+            std::fs::create_dir_all(dir)?;
+            let dir = std::path::absolute(dir)?;
+            let certificates = tempfile::Builder::new().prefix("certificates-").tempdir_in(&dir)?;
+            for (name, pem) in issue_certificates().map_err(io::Error::other)? {
+                write_private(&certificates.path().join(name), &pem)?;
+            }
+            let password_file = dir.join("admin-password");
+            let is_password_new = !password_file.exists();
+            if is_password_new {
+                write_private(&password_file, &random_password()?)?;
+            }
+            Ok(Self { certificates, password_file, is_password_new })
+        };
+        create().map_err(|source| Failure::Directory { path: dir.to_owned(), source })
+    }
+
+    /// The options for `quorate serve`.
+    pub(super) fn node_arguments(&self) -> Vec<String> {
+        let file = |option, name| format!("--{option}={}", self.certificates.path().join(name).display());
+        vec![
+            "--auth".to_owned(),
+            format!("--auth-admin-password-file={}", self.password_file.display()),
+            file("tls-peer-ca", "ca.crt"),
+            file("tls-peer-cert", "node.crt"),
+            file("tls-peer-key", "node.key"),
+        ]
+    }
+
+    /// Waits until every node accepts a new password. Returns false if one does not, because the cluster already had users.
+    pub(super) async fn wait_for_admin(&self, addresses: &[String]) -> Result<bool, Failure> {
+        if !self.is_password_new {
+            return Ok(true);
+        }
+        let credentials = Credentials::password("admin", &secrets::from_file(&self.password_file)?).ok();
+        let options = ClientOptions { credentials, ..ClientOptions::default() };
+        let clients = addresses.iter().map(|address| Client::new(&[address], options.clone()));
+        let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
+        let logins = async {
+            for client in &clients {
+                while client.who_am_i().await.is_err() {
+                    tokio::time::sleep(LOGIN_INTERVAL).await;
+                }
+            }
+        };
+        Ok(tokio::time::timeout(LOGIN_TIMEOUT, logins).await.is_ok())
+    }
+}
+
+/// Returns the names and PEM contents of an authority's certificate, and of one certificate and key that all nodes share.
+fn issue_certificates() -> Result<[(&'static str, String); 3], rcgen::Error> {
+    let mut authority = CertificateParams::new(Vec::new())?;
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    authority.distinguished_name.push(DnType::CommonName, "quorate dev authority");
+    let authority_key = KeyPair::generate()?;
+    let authority_pem = authority.self_signed(&authority_key)?.pem();
+
+    let mut node = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
+    node.distinguished_name.push(DnType::CommonName, "quorate dev node");
+    let node_key = KeyPair::generate()?;
+    let node_pem = node.signed_by(&node_key, &Issuer::new(authority, authority_key))?.pem();
+    Ok([("ca.crt", authority_pem), ("node.crt", node_pem), ("node.key", node_key.serialize_pem())])
+}
+
+fn random_password() -> io::Result<String> {
+    let mut bytes = [0; PASSWORD_BYTES];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("no random numbers are available"))?;
+    Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(bytes)))
+}
+
+/// Creates a file that only its owner can read.
+fn write_private(path: &Path, content: &str) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(content.as_bytes())?;
+    file.sync_all()
+}

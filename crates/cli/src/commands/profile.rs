@@ -1,0 +1,62 @@
+//! `quorate profile`
+
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::profiles::{Profile, Profiles};
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+const EXAMPLES: &str = "\
+A profile holds the settings for connecting to one cluster. Write your profiles to
+~/.config/quorate/profiles.toml, or to the file that QUORATE_PROFILES_FILE names:
+
+  [prod]
+  nodes = [\"quorate-1.internal:7411\", \"quorate-2.internal:7411\"]
+  ca = \"prod/ca.crt\"
+  user = \"ann\"
+  password_file = \"prod/password\"
+
+Further keys are namespace, token_file, cert, cert_key and insecure. Paths are relative to the file.
+Passwords and tokens stay in their own files. Typed options override the profile.
+
+Examples:
+  quorate profile list
+  quorate topic list --profile prod
+  export QUORATE_PROFILE=prod";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ProfileArgs {
+    #[command(subcommand)]
+    command: ProfileCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ProfileCommand {
+    /// List the profiles in the profiles file.
+    List,
+}
+
+pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
+    let ProfileCommand::List = args.command;
+    let Profiles { path, by_name } = Profiles::load()?;
+    if by_name.is_empty() && !output.is_json() {
+        return output.text(format!("no profiles in {}; see `quorate profile --help`", path.display()));
+    }
+    let rows = by_name.iter().map(|(name, profile)| row(name, profile)).collect();
+    let documents: Vec<_> =
+        by_name.iter().map(|(name, profile)| json!({ "profile": name, "settings": profile })).collect();
+    output.table(&["PROFILE", "NODES", "NAMESPACE", "TLS", "LOGIN"], rows, &documents)
+}
+
+fn row(name: &str, profile: &Profile) -> Vec<String> {
+    let login = match profile {
+        Profile { user: Some(user), .. } => format!("user {user}"),
+        Profile { token_file: Some(_), .. } => "token".to_owned(),
+        Profile { cert: Some(_), .. } => "certificate".to_owned(),
+        _ => "-".to_owned(),
+    };
+    let namespace = profile.namespace.as_deref().unwrap_or("-");
+    let tls = if profile.ca.is_some() { "yes" } else { "no" };
+    vec![name.to_owned(), profile.nodes.join(","), namespace.to_owned(), tls.to_owned(), login]
+}

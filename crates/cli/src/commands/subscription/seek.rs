@@ -1,0 +1,79 @@
+//! `quorate subscription seek`
+
+use crate::failure::Failure;
+use crate::output::Output;
+use quorate_client::{Client, SeekTo, v1};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Short enough that a small seek seems instant.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Moves the subscription and waits until the move is complete.
+///
+/// The cluster answers a seek when it is committed. It then removes the old messages and routes the retained ones in
+/// steps. `timeout` limits the time without progress, so a large seek may take longer.
+pub(super) async fn run(
+    client: &Client,
+    name: &str,
+    to: SeekTo,
+    timeout: Duration,
+    output: Output,
+) -> Result<(), Failure> {
+    let routed_before = ledger(&client.describe_subscription(name).await?).routed;
+    let purged = client.seek_subscription(name, to).await?;
+    let mut current = client.describe_subscription(name).await?;
+    let goal = Goal { routed_before, ends: current.catching_up.clone() };
+    let spinner = output.spinner("seeking");
+    let (mut least_remaining, mut progressed) = (u64::MAX, Instant::now());
+    while let remaining @ 1.. = goal.remaining(&current) {
+        if remaining < least_remaining {
+            (least_remaining, progressed) = (remaining, Instant::now());
+            spinner.set_message(format!("seeking: {remaining} messages to go"));
+        } else if progressed.elapsed() >= timeout {
+            let waited_for = format!(
+                "the seek is committed and continues, with {remaining} messages to go; \
+                 watch it with `quorate subscription describe {name}`"
+            );
+            return Err(Failure::StillGoing { after: timeout, waited_for });
+        }
+        sleep(POLL_INTERVAL).await;
+        current = client.describe_subscription(name).await?;
+    }
+    spinner.finish_and_clear();
+    let unsettled = unsettled(&ledger(&current));
+    let text =
+        format!("moved subscription {name}: removed {purged} unsettled messages, and it now has {unsettled}");
+    output.result(text, &json!({ "subscription": name, "purged": purged, "unsettled": unsettled }))
+}
+
+/// The state in which a seek is complete.
+struct Goal {
+    /// The number of messages that were routed before the seek. The seek removes the unsettled ones.
+    routed_before: u64,
+    /// The ends of the topics right after the seek. Later publishes must not prolong the wait.
+    ends: Vec<v1::CatchUp>,
+}
+
+impl Goal {
+    /// The number of messages that still have to be removed or routed.
+    fn remaining(&self, current: &v1::DescribeSubscriptionResponse) -> u64 {
+        let ledger = ledger(current);
+        let to_remove = self.routed_before.saturating_sub(ledger.routed.saturating_sub(unsettled(&ledger)));
+        let to_route = current.catching_up.iter().filter_map(|cursor| {
+            let end =
+                self.ends.iter().find(|end| (&end.topic, end.shard) == (&cursor.topic, cursor.shard))?;
+            Some(end.next_offset.saturating_sub(cursor.offset))
+        });
+        to_remove + to_route.sum::<u64>()
+    }
+}
+
+fn ledger(described: &v1::DescribeSubscriptionResponse) -> v1::Ledger {
+    described.subscription.as_ref().and_then(|subscription| subscription.ledger).unwrap_or_default()
+}
+
+fn unsettled(ledger: &v1::Ledger) -> u64 {
+    ledger.ready + ledger.leased + ledger.delayed
+}

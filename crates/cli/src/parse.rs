@@ -1,0 +1,143 @@
+//! Parses the command line and applies `--profile`.
+//!
+//! A profile is applied by adding its settings to the arguments and parsing them again, so that they pass the same checks
+//! as typed options.
+
+use crate::args::{Cli, ClientArgs};
+use crate::failure::Failure;
+use crate::help;
+use crate::output::{Format, Output};
+use crate::profiles::{Profile, Profiles};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command, FromArgMatches};
+use std::ffi::{OsStr, OsString};
+
+/// The id of `--profile`.
+const PROFILE: &str = "access.profile";
+
+/// The parts of the typed command that error messages refer to.
+#[derive(Debug)]
+pub(crate) struct Invocation {
+    /// The command without its arguments, such as "topic delete".
+    pub(crate) command: String,
+    /// How the command connects, if it uses the common options for that.
+    pub(crate) client: Option<ClientArgs>,
+    /// The subscription that the command names, if any.
+    pub(crate) subscription: Option<String>,
+}
+
+/// Why there is no command to run.
+pub(crate) enum ParseError {
+    /// Wrong usage, or a request for help or the version.
+    Arguments(clap::Error),
+    /// The profile cannot be used.
+    Profile(Output, Box<Failure>),
+}
+
+pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), ParseError> {
+    let mut command = help::command();
+    let for_profile = without_connection_variables(command.clone());
+    // Errors are ignored here, because the profile may supply an option that another option requires.
+    if let Ok(first) = for_profile.clone().ignore_errors(true).try_get_matches_from(&arguments)
+        && let (_, typed) = innermost(&first)
+        && let Some(name) = profile_name(typed)
+    {
+        let output = Output::new(first.get_one("output").copied().unwrap_or(Format::Text));
+        let options = profile_options(name, typed, output)
+            .map_err(|failure| ParseError::Profile(output, Box::new(failure)))?;
+        let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
+        arguments.splice(end..end, options);
+        command = for_profile;
+    }
+    let matches = command.try_get_matches_from(arguments).map_err(ParseError::Arguments)?;
+    let cli = Cli::from_arg_matches(&matches).map_err(ParseError::Arguments)?;
+    let (command, typed) = innermost(&matches);
+    let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
+    Ok((cli, Invocation { command, client, subscription: text(typed, "subscription").cloned() }))
+}
+
+/// Returns the full name and the arguments of the subcommand.
+fn innermost(mut matches: &ArgMatches) -> (String, &ArgMatches) {
+    let mut names = Vec::new();
+    while let Some((name, inner)) = matches.subcommand() {
+        names.push(name);
+        matches = inner;
+    }
+    (names.join(" "), matches)
+}
+
+fn text<'a>(matches: &'a ArgMatches, id: &str) -> Option<&'a String> {
+    matches.try_get_one(id).ok().flatten()
+}
+
+/// Only [`ClientArgs`] has `--namespace`, which always has a value.
+fn has_client_args(matches: &ArgMatches) -> bool {
+    text(matches, "namespace").is_some()
+}
+
+fn is_typed(matches: &ArgMatches, id: &str) -> bool {
+    matches.try_contains_id(id).unwrap_or(false) && matches.value_source(id) == Some(ValueSource::CommandLine)
+}
+
+/// `bench` and `prove` start their own cluster by default. An exported variable must not point their load at a real one.
+fn profile_name(typed: &ArgMatches) -> Option<&String> {
+    text(typed, PROFILE)
+        .filter(|name| !name.is_empty() && (has_client_args(typed) || is_typed(typed, PROFILE)))
+}
+
+fn profile_options(name: &str, typed: &ArgMatches, output: Output) -> Result<Vec<OsString>, Failure> {
+    let profiles = Profiles::load()?;
+    let profile = profiles.get(name)?;
+    for path in profile.exposed_secrets().map(|path| path.display()) {
+        output.note(format!("warning: all users of this machine can read {path}; run `chmod 600 {path}`"));
+    }
+    Ok(missing_options(profile, typed))
+}
+
+/// Returns the profile's settings as options, unless typed options replace them.
+fn missing_options(profile: &Profile, typed: &ArgMatches) -> Vec<OsString> {
+    fn value(setting: Option<&impl AsRef<OsStr>>) -> Option<&OsStr> {
+        setting.map(AsRef::as_ref)
+    }
+    let nodes = profile.nodes.join(",");
+    let namespace = profile.namespace.as_ref().filter(|_| has_client_args(typed));
+    // Name, value, and the ids of the options that replace it.
+    let settings: [(&str, Option<&OsStr>, &[&str]); 8] = [
+        ("nodes", Some(nodes.as_ref()), &["nodes"]),
+        ("namespace", value(namespace), &["namespace"]),
+        ("ca", value(profile.ca.as_ref()), &["access.ca"]),
+        ("cert", value(profile.cert.as_ref()), &["access.cert"]),
+        ("cert-key", value(profile.cert_key.as_ref()), &["access.cert", "access.cert_key"]),
+        ("user", value(profile.user.as_ref()), &["access.user", "access.token_file"]),
+        (
+            "password-file",
+            value(profile.password_file.as_ref()),
+            &["access.user", "access.password_file", "access.token_file"],
+        ),
+        ("token-file", value(profile.token_file.as_ref()), &["access.user", "access.token_file"]),
+    ];
+    let is_replaced = |ids: &[&str]| ids.iter().any(|id| is_typed(typed, id));
+    let mut options = Vec::new();
+    for (name, value, replaced_by) in settings {
+        if let Some(value) = value.filter(|_| !is_replaced(replaced_by)) {
+            let mut option = OsString::from(format!("--{name}="));
+            option.push(value);
+            options.push(option);
+        }
+    }
+    // The profile allows plain text only to its own nodes.
+    if profile.insecure && !is_replaced(&["nodes", "access.insecure"]) {
+        options.push("--insecure".into());
+    }
+    options
+}
+
+/// Variables that were exported for another cluster must not mix with a profile: one cluster would get the other's password.
+fn without_connection_variables(command: Command) -> Command {
+    let command = command.mut_args(|argument| {
+        let id = argument.get_id().as_str();
+        let is_of_connection = id == "nodes" || (id.starts_with("access.") && id != PROFILE);
+        if is_of_connection { argument.env(None::<&str>) } else { argument }
+    });
+    command.mut_subcommands(without_connection_variables)
+}

@@ -1,0 +1,68 @@
+//! The text that commands print about messages and missing objects.
+
+use crate::dev::Dev;
+use crate::stderr;
+
+#[test]
+fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
+    let dev = Dev::start(&["--nodes=1", "--auth"]);
+    for setup in [
+        "subscription create packing orders",
+        "subscription mark packing release",
+        "publish orders x --producer ingest",
+        "namespace create shop",
+        "role put clerk consume",
+    ] {
+        dev.run(setup);
+    }
+    for (command, ending) in [
+        ("topic describe odrers", "TOPIC_NOT_FOUND: topic `odrers` does not exist; did you mean `orders`?"),
+        ("topic delete nope", "topic `nope` does not exist; existing topics: `orders`"),
+        ("read orders --namespace shop", "does not exist in namespace `shop`; there are no topics"),
+        ("consume pakcing", "subscription `pakcing` does not exist; did you mean `packing`?"),
+        ("consume nope", "`packing`; create it with `quorate subscription create nope TOPIC`"),
+        ("subscription delete nope", "existing subscriptions: `packing`"),
+        ("subscription seek packing mark:relaese", "mark `relaese` does not exist; did you mean `release`?"),
+        ("producer show ingets", "producer `ingets` does not exist; did you mean `ingest`?"),
+        ("topic list --namespace shpo", "namespace `shpo` does not exist; did you mean `shop`?"),
+        ("namespace delete nope", "existing namespaces: `default`, `shop`"),
+        ("user delete admni", "user `admni` does not exist; did you mean `admin`?"),
+        ("user add ann --no-password --role clrek", "role `clrek` does not exist; did you mean `clerk`?"),
+        ("role delete nope", "existing roles: `admin`, `clerk`"),
+    ] {
+        let output = dev.command(command).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{command}: {}", stderr(&output));
+        assert!(stderr(&output).trim_end().ends_with(ending), "{command}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn text_output_shows_key_and_dead_letter_reason() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("subscription create repair failed");
+    dev.run("subscription create packing orders --dead-letter-topic failed");
+    dev.run("publish orders book --subject paid --key c7");
+    assert_eq!(dev.run("consume packing --reject --count 1"), "orders@0  paid  key=c7  book\n");
+    for command in ["read failed", "subscription peek repair", "consume repair --count 1"] {
+        let text = dev.run(command);
+        assert!(text.contains("failed@0  paid  key=c7  dead-letter=rejected  book"), "{command}: {text}");
+    }
+    let trace = dev.run("topic trace orders 0");
+    assert!(trace.contains("history        complete") && !trace.contains("1970"), "{trace}");
+}
+
+#[test]
+fn seek_returns_when_the_messages_are_ready() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("topic create orders --retention-age 1h");
+    dev.run("subscription create packing orders paid");
+    let lines = crate::written(dev.dir(), "lines", &"x\n".repeat(30_000));
+    dev.run(&format!("publish orders --subject paid --lines --file {lines}"));
+    dev.run("subscription purge packing");
+    for (to, ready) in [("earliest", 30_000), ("offset:10", 29_990), ("latest", 0)] {
+        let text = dev.run(&format!("subscription seek packing {to}"));
+        assert!(text.ends_with(&format!("it now has {ready}\n")), "{to}: {text}");
+        let described = dev.run("subscription describe packing --output json");
+        assert!(described.contains(&format!("\"ready\":{ready},")), "{to}: {described}");
+    }
+}
