@@ -3,6 +3,7 @@
 import functools
 import json
 import os
+import re
 import subprocess
 
 import render
@@ -36,4 +37,4 @@ def run(*arguments, environment=None):
 def settings():
     """Environment variables that the node knows, and the commands that are called beside it."""
     texts = [run(*command)[1] for command in [("serve", "--help"), ("options",), ("health", "--help")]]
-    return {part.split("=")[0].rstrip("]") for text in texts for part in text.split("[env: ")[1:]}
+    return set(re.findall(r"\[env:\s+(\w+)", "\n".join(texts)))

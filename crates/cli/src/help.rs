@@ -142,11 +142,21 @@ fn fold_common(command: Command) -> Command {
     let common = command.get_arguments().filter(|argument| is_common(argument)).filter_map(Arg::get_long);
     let names: Vec<String> = common.chain(["output"]).map(|name| format!("--{name}")).collect();
     let lines: Vec<String> = names.chunks(7).map(|names| names.join(" ")).collect();
-    let examples = command.get_after_help().map(|examples| format!("{examples}\n\n")).unwrap_or_default();
+    let examples =
+        command.get_after_help().map(|examples| reflow(&examples.to_string()) + "\n\n").unwrap_or_default();
     command
         .after_help(format!("{examples}{COMMON_OPTIONS} (see `quorate options`):\n  {}", lines.join("\n  ")))
         .mut_args(|argument| if is_common(&argument) { argument.hide(true) } else { argument })
         .mut_subcommands(fold_common)
+}
+
+/// Joins the lines of each paragraph, so that clap can wrap them to the terminal's width. Indented lines are kept.
+fn reflow(text: &str) -> String {
+    let paragraphs = text.split("\n\n").map(|paragraph| {
+        let is_prose = !paragraph.lines().any(|line| line.starts_with(' '));
+        if is_prose { paragraph.replace('\n', " ") } else { paragraph.to_owned() }
+    });
+    paragraphs.collect::<Vec<_>>().join("\n\n")
 }
 
 #[cfg(test)]

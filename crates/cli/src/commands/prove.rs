@@ -25,9 +25,9 @@ if all checks passed, 1 if one failed (the logs are kept), and 3 if the run was 
 
 Examples:
   quorate prove                                     60 s, a new seed
-  quorate prove --duration 10m --seed 42            the plan of faults of seed 42
-  quorate prove --exactly-once                      and workers that are killed too: each output once
-  quorate prove --exactly-once --shards 4           the same, with topics that are spread over four shards
+  quorate prove --duration 10m --seed 42            repeat the faults of seed 42
+  quorate prove --exactly-once                      also kill workers that move messages
+  quorate prove --exactly-once --shards 4           the same on four shards
   quorate prove --nodes 10.0.0.1:7411,10.0.0.2:7411,10.0.0.3:7411
                                                     audit a running cluster; nothing is killed";
 

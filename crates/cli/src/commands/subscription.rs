@@ -293,9 +293,9 @@ async fn create(
     client.create_subscription_from(name, config, bound.as_slice(), start).await?;
     let (topic, filter) = bound.unzip();
     let bound = bound.map_or_else(
-        || format!("; it gets nothing before: quorate subscription bind {name} TOPIC"),
-        |(topic, filter)| format!(" and gets {filter} of {topic}"),
+        || format!("; to receive messages, run `quorate subscription bind {name} TOPIC`"),
+        |(topic, filter)| format!(" and receives {filter} from {topic}"),
     );
     let document = json!({ "subscription": name, "topic": topic, "filter": filter });
-    output.result(format!("subscription {name} is there{bound}"), &document)
+    output.result(format!("subscription {name} is ready{bound}"), &document)
 }

@@ -17,7 +17,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate topic create orders
   quorate topic create audit --retention-age 7d --retention-bytes 10GB
-  quorate topic create prices --compact                       keep the newest price of each key forever
+  quorate topic create prices --compact                       keep the newest price of each key
   quorate topic create payments --message-id-window 2m        store each message id only once
   quorate topic list --output json
   quorate topic configure audit --retention-age 30d --retention-bytes none
@@ -192,7 +192,7 @@ pub(crate) async fn run(args: TopicArgs, output: Output) -> Result<(), Failure> 
         TopicCommand::Create { topic, settings, spread, client } => {
             let config = v1::TopicConfig { spread_by_key: spread, ..TopicSettings::from(settings).into() };
             connect(&client).await?.create_topic(&topic, config).await?;
-            output.result(format!("topic {topic} is there"), &json!({ "topic": topic }))
+            output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
         }
         TopicCommand::List { client } => list(&connect(&client).await?, output).await,
         TopicCommand::Describe { topic, client } => describe(&connect(&client).await?, &topic, output).await,
