@@ -105,8 +105,8 @@ impl Report {
             line("delivered", counts.delivered, "deliveries to consumers"),
             line("  of confirmed", of_confirmed, &expected),
             line("  of unknown", first.saturating_sub(of_confirmed), "stored, although the confirm was lost"),
-            line("  redelivered", counts.redelivered, "repeated because a fault came before the ack"),
-            line("acks", first, "one per delivery, not counting redeliveries"),
+            line("  redelivered", counts.redelivered, "nacked on purpose, or interrupted by a fault"),
+            line("acks", first, "one per message and subscription"),
             line("  answered", counts.acked, "the consumer learned that the ack is committed"),
             line("  unanswered", first.saturating_sub(counts.acked), "a fault cut off the ack or its answer"),
         ];
