@@ -20,47 +20,52 @@ const LOOK_MESSAGES: u64 = 1_000;
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 const EXAMPLES: &str = "\
-Prints each message, then acks it, or does with it what a flag says. Runs until Ctrl-C, or until --count or --idle says so.
+Prints each message and acks it, unless an option says otherwise. Runs until Ctrl-C, --count or --idle ends
+it.
 
 Examples:
   quorate consume packing
   quorate consume packing --count 1 --raw            only the payload
-  quorate consume packing --idle 2s --output json    everything that is there, one JSON object a line
+  quorate consume packing --idle 2s --output json    all waiting messages, one JSON object per line
   quorate consume packing --no-ack --count 10        look, and leave everything in the queue
   quorate consume packing --reject --count 1         make a message a dead letter
-  quorate consume questions --reply-with 42          answer what `quorate request` asks";
+  quorate consume questions --reply-with 42          reply to `quorate request`";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ConsumeArgs {
-    /// The subscription.
+    /// Subscription to consume from.
     subscription: String,
-    /// Stop after so many messages. No others are sent, but so many by each shard where there are several.
+    /// Stop after this many messages.
+    ///
+    /// The cluster sends no more than this number. In a namespace with several shards, each shard sends up to this
+    /// number.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Stop when nothing came for so long.
+    /// Stop when no message arrives for this long.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     idle: Option<Duration>,
-    /// Take nothing: show what is ready, in its order, and what comes behind it. No attempt is used up. What returns to a place before
-    /// the last one that was shown is not shown.
+    /// Show ready messages and leave them in the queue.
+    ///
+    /// No delivery attempt is counted. A message that returns to a position before the last one shown is skipped.
     #[arg(long)]
     no_ack: bool,
-    /// Nack instead: each is delivered again, after the subscription's backoff.
+    /// Nack each message, so that it is redelivered after the backoff.
     #[arg(long, conflicts_with_all = ["no_ack", "reject"])]
     nack: bool,
-    /// Reject instead: each message becomes a dead letter.
+    /// Reject each message, so that it becomes a dead letter.
     #[arg(long, conflicts_with = "no_ack")]
     reject: bool,
-    /// Reply with this content to each message that asks for a reply, then settle it.
+    /// Send this reply to each request before settling it.
     #[arg(long, value_name = "CONTENT", conflicts_with = "no_ack")]
     reply_with: Option<String>,
-    /// Print the payload only.
+    /// Print only the payload.
     #[arg(long)]
     raw: bool,
-    /// How many messages to hold unsettled at most.
+    /// Maximum number of unsettled messages to hold.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     credit: u32,
-    /// Consumers of a higher priority come first.
+    /// Consumer priority; higher priorities receive messages first.
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     priority: i32,
     #[command(flatten)]
@@ -249,7 +254,7 @@ fn print(args: &ConsumeArgs, shown: &Shown<'_>, output: Output) -> Result<(), Fa
         return output.bytes(&raw_line(message));
     }
     let again = if attempt > 1 { format!("  (attempt {attempt})") } else { String::new() };
-    output.text(format!("{}{again}", message_line(topic, offset, message)))
+    output.line(format!("{}{again}", message_line(topic, offset, message)))
 }
 
 /// The payload and a line break.
@@ -259,10 +264,19 @@ pub(super) fn raw_line(message: &Message) -> Vec<u8> {
     line
 }
 
-/// A message for people.
+/// Formats a message as text: position, subject, key and dead-letter reason if it has them, and payload.
 pub(super) fn message_line(topic: &str, offset: u64, message: &Message) -> String {
     let subject = if message.subject.is_empty() { "-" } else { &message.subject };
-    format!("{topic}@{offset}  {subject}  {}", String::from_utf8_lossy(&message.payload))
+    let mut line = format!("{topic}@{offset}  {subject}  ");
+    if !message.key.is_empty() {
+        line += &format!("key={}  ", String::from_utf8_lossy(&message.key));
+    }
+    // The cluster appends its headers after the publisher's headers.
+    if let Some((_, reason)) = message.headers.iter().rfind(|(name, _)| name == "quorate-dead-letter-reason")
+    {
+        line += &format!("dead-letter={}  ", String::from_utf8_lossy(reason));
+    }
+    line + &String::from_utf8_lossy(&message.payload)
 }
 
 /// A message for scripts.

@@ -14,8 +14,8 @@ use serde_json::json;
 const RANGES_MAX: usize = 10_000;
 
 const REDRIVE_EXAMPLES: &str = "\
-A message that fails stays in its subscription as a dead letter: one that a consumer rejected, or that had its last attempt.
-Redriven, it is delivered again, exactly once, after all messages that wait. No other subscription gets it.
+A message that was rejected or has used its last attempt stays in its subscription as a dead letter. A
+redrive appends it to the queue exactly once. Other subscriptions do not receive it.
 
 Examples:
   quorate subscription peek packing --state dead     show the dead letters
@@ -36,7 +36,9 @@ Examples:
 pub(crate) struct RedriveArgs {
     #[command(flatten)]
     letters: Letters,
-    /// Return messages that wait in a subscription of a dead-letter topic to the subscriptions that gave them up.
+    /// Return messages from a dead-letter topic to their original subscriptions.
+    ///
+    /// SUBSCRIPTION is a subscription of the dead-letter topic.
     #[arg(long)]
     to_origin: bool,
 }
@@ -51,25 +53,26 @@ pub(crate) struct DiscardArgs {
 /// Which dead letters.
 #[derive(Args, Debug)]
 struct Letters {
-    /// The subscription.
+    /// Subscription that holds the dead letters.
     subscription: String,
-    /// Only dead letters with this number, as 17 or 20-29; may be given more than once. Requires --shard if the namespace
-    /// has several shards. With --to-origin: positions.
+    /// Only these dead letters, such as 17 or 20-29; may be repeated.
+    ///
+    /// Requires --shard if the namespace has several shards. With --to-origin, the numbers are positions.
     #[arg(long, value_name = "N", value_parser = numbers)]
     number: Vec<(u64, u64)>,
-    /// Only those that died for this reason: rejected, max_attempts, expired or backlog_full.
+    /// Only this reason: rejected, max_attempts, expired or backlog_full.
     #[arg(long)]
     reason: Option<String>,
-    /// Only messages of this topic.
+    /// Only messages from this topic.
     #[arg(long)]
     topic: Option<String>,
-    /// Only messages whose subject matches.
+    /// Only messages whose subject matches this filter.
     #[arg(long, value_name = "FILTER", value_parser = filter)]
     subject: Option<Filter>,
-    /// At most N messages, the oldest dead letters first.
+    /// At most N messages, oldest first.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// Only show which messages these are.
+    /// Show the selected messages without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -159,7 +162,8 @@ fn show(shard: Option<u32>, letter: &Peeked, output: Output) -> Result<(), Failu
         "died_ms": died.get(),
         "attempts": letter.attempts,
     });
-    output.result(text, &document)
+    // The reason can come from a header, which any publisher can set.
+    if output.is_json() { output.document(&document) } else { output.line(text) }
 }
 
 /// Why and when a message died: a dead letter of the subscription, or one that it has from a dead-letter topic.

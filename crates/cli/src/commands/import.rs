@@ -25,16 +25,16 @@ const WINDOW: usize = 1_000;
 const WINDOW_BYTES: usize = 64 << 20;
 
 const EXAMPLES: &str = "\
-Takes lines as `quorate export` writes them, or by hand: {\"subject\": \"a.b\", \"payload\": \"text\"}. Fields: subject, key, headers
-(a list of name and value), payload, message_id, ttl_ms, deliver_at_ms, delay_ms, priority; key_base64, value_base64 and
-payload_base64 for what is no text. Where an exported message was is not looked at.
+Reads lines in the format of `quorate export`, such as {\"subject\": \"a.b\", \"payload\": \"text\"}. The
+fields are subject, key, headers (a list of name and value), payload, message_id, ttl_ms, deliver_at_ms,
+delay_ms and priority. Use key_base64, value_base64 and payload_base64 for binary data. The position of an
+exported message is ignored.
 
-The lines are numbered, and published under their numbers by a producer. So an import that was stopped anywhere is repeated
-with the same lines and the same --producer, and stores each line once. Other lines need another producer.
+To continue an interrupted import, repeat it with the same lines and the same --producer. Each line is
+stored once. Use another producer for other lines.
 
-A line that is refused (BACKLOG_FULL, say) has used up its number, and is refused alike when it comes again. The import ends with it:
-what is not stored goes to a file, the lines that were refused first. When what they were refused for is mended, import that file as
-another producer.
+If a line is refused, for example with BACKLOG_FULL, the import stops and writes the lines that were not
+stored to a file. Fix the cause, then import that file with another producer.
 
 Examples:
   quorate import orders --file orders.jsonl --producer monday
@@ -43,18 +43,18 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ImportArgs {
-    /// Where to.
+    /// Topic to publish to.
     topic: String,
-    /// As this producer; the same for a repeat of the same lines, and only for that.
+    /// Producer name; reuse it only to repeat the same import.
     #[arg(long, value_name = "NAME")]
     producer: String,
-    /// How long the producer is remembered: a repeat stores nothing again until then.
+    /// How long a repeated import is recognized.
     #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = humantime::parse_duration)]
     expiry: Duration,
-    /// The lines; `-` is standard input.
+    /// Input file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
-    /// Where lines go that are not stored because one was refused [default: PRODUCER.rest.jsonl].
+    /// File for the remaining lines if one is refused [default: PRODUCER.rest.jsonl].
     #[arg(long, value_name = "PATH")]
     rest: Option<PathBuf>,
     #[command(flatten)]

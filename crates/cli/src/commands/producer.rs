@@ -10,8 +10,8 @@ use quorate_client::v1;
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A producer is a publisher with a name: what it publishes has numbers, and a number is stored once, though the program is \
-killed and started again. It begins with `quorate publish --producer NAME`.
+A producer is a named publisher that numbers its messages. Each number is stored once, even if the program
+is killed and restarted. `quorate publish --producer NAME` creates a producer.
 
 Examples:
   quorate producer list
@@ -32,16 +32,18 @@ enum ProducerCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show a producer: how far it is, and until when it is remembered.
+    /// Show a producer's last sequence number and expiry time.
     Show {
-        /// Its name.
+        /// Name of the producer.
         producer: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Delete a producer: what it published is not known any more, and whoever has it open is refused.
+    /// Delete a producer and forget its sequence numbers.
+    ///
+    /// Clients that have the producer open are refused.
     Delete {
-        /// Its name.
+        /// Name of the producer.
         producer: String,
         #[command(flatten)]
         client: ClientArgs,

@@ -13,8 +13,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
-A namespace of that name must not be there, or be empty. It is closed (NAMESPACE_RESTORING) until all of it is there, and what
-each shard holds then is compared with what was copied. When anything fails nothing is left of it.
+The target namespace must not exist, or must be empty. It refuses requests with NAMESPACE_RESTORING until
+the restore is complete. Each restored shard is compared with the backup. A failed restore leaves no data
+behind.
 
 Examples:
   quorate restore --file shop.backup
@@ -25,10 +26,10 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RestoreArgs {
-    /// The namespaces, NAME or NAME=NEW-NAME [default: all that are in the backup].
+    /// Namespaces to restore, as NAME or NAME=NEW-NAME [default: all].
     #[arg(value_name = "NAME[=NEW]", value_parser = renamed)]
     namespaces: Vec<(String, String)>,
-    /// The backup; `-` is standard input.
+    /// Backup file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
     #[command(flatten)]

@@ -9,9 +9,10 @@ use quorate_client::{Reason, Refusal, v1};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A grant is PERMISSIONS@NAMESPACE:NAMES. Permissions are publish, consume, configure and administer, with commas between them. The
-namespace * is all of them. Names of topics and subscriptions are taken as words between dots: * is one word, # any number of
-them. NAMESPACE: may be left out (default), and so may :NAMES (all of them).
+A grant is PERMISSIONS@NAMESPACE:NAMES. PERMISSIONS is a comma-separated list of publish, consume, configure
+and administer. The namespace * means all namespaces. NAMES is a filter over the names of topics and
+subscriptions: * matches one word between dots, and # any number of words. NAMESPACE defaults to `default`,
+and NAMES to all names.
 
 Examples:
   quorate role put clerk publish,consume@shop:orders.#
@@ -30,31 +31,33 @@ pub(crate) struct RoleArgs {
 
 #[derive(Debug, Subcommand)]
 enum RoleCommand {
-    /// Create a role, or replace what it permits: for what is open, too.
+    /// Create a role, or replace its grants.
+    ///
+    /// The change also applies to open streams.
     Put {
-        /// Its name.
+        /// Name of the role.
         name: String,
-        /// What it permits.
+        /// Grants, each as PERMISSIONS@NAMESPACE:NAMES.
         #[arg(value_name = "GRANT", value_parser = parse_grant)]
         grants: Vec<v1::Grant>,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// List the roles. admin, which permits everything, is always there and not among them.
+    /// List all roles except the built-in role `admin`.
     List {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show what a role permits.
+    /// Show the grants of a role.
     Show {
-        /// Its name.
+        /// Name of the role.
         name: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Delete a role that no user has.
+    /// Delete a role that is not assigned to any user.
     Delete {
-        /// Its name.
+        /// Name of the role.
         name: String,
         #[command(flatten)]
         client: ClientArgs,

@@ -14,8 +14,8 @@ use std::time::Duration;
 const STOP_WITHIN: Duration = Duration::from_millis(9_500);
 
 const EXAMPLES: &str = "\
-A setting is taken from the flag, else from the environment, else from the file, else it has its default:
-see them all with --print-config, whose output is a valid file.
+Options override environment variables, which override the configuration file. --print-config shows the
+resulting settings as a valid configuration file.
 
 Examples:
   quorate serve                                     one node alone, data in ./quorate-data
@@ -33,7 +33,9 @@ pub(crate) struct ServeArgs {
     /// Print every setting with its value, and exit.
     #[arg(long)]
     print_config: bool,
-    /// Stop when standard input closes: for a parent that must not leave nodes behind.
+    /// Stop when standard input closes.
+    ///
+    /// Lets a parent process make sure that its nodes stop with it.
     #[arg(long, hide = true)]
     exit_with_parent: bool,
     #[command(flatten)]

@@ -17,21 +17,21 @@ use tokio::time::sleep;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate top                              until Ctrl-C, anew every two seconds
-  quorate top --once                       one look, for a script or a report
+  quorate top                              update every two seconds until Ctrl-C
+  quorate top --once                       print once, for a script or a report
   quorate top --interval 10s --rows 30
-  quorate top --output json                one document a line";
+  quorate top --output json                one document per line";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TopArgs {
-    /// How long each look lasts: rates are those of this time.
+    /// Time between updates, over which rates are measured.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = humantime::parse_duration)]
     interval: Duration,
-    /// Show one look and end.
+    /// Print one update and exit.
     #[arg(long)]
     once: bool,
-    /// Topics and subscriptions to show, the busiest first.
+    /// Number of topics and subscriptions to show, busiest first.
     #[arg(long, value_name = "COUNT", default_value_t = 10)]
     rows: usize,
     #[command(flatten)]
