@@ -98,6 +98,8 @@ impl Client {
 
     /// Attaches a consumer to a subscription.
     ///
+    /// Cancel safe: dropping the future detaches from every shard that was already attached.
+    ///
     /// # Errors
     /// [`ConsumeError`] when it is refused (`SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`), or nothing took it within the call
     /// timeout.

@@ -22,11 +22,19 @@
 //! # }
 //! ```
 //!
-//! A program that is to store everything once though it is killed and started again publishes as a [`Producer`]. A
-//! worker that publishes what comes of a message and acks it in one [`Commit`] does its work exactly once.
+//! A [`Producer`] stores each message once even if the program is killed and restarted. A worker that acks a message and publishes
+//! its results in one [`Commit`] does its work exactly once.
 //!
-//! A client knows several nodes and moves on to the next one when one fails. Publishing survives that without duplicates
-//! ([`Publisher`]); consuming goes on by itself ([`Consumer`]).
+//! A client knows several nodes and fails over when one of them fails. A [`Publisher`] then resends without creating duplicates, and
+//! a [`Consumer`] attaches again automatically. The README has complete programs.
+
+// A caller must be able to name every type that it receives or passes.
+#![deny(unnameable_types)]
+
+/// Compiles the programs in the README as documentation tests.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
 
 mod admin;
 mod backoff;
@@ -61,6 +69,7 @@ pub use backup::{
     BackupError, BackupItem, BackupReader, BackupWriter, CopiedNamespace, CopiedShard, CopySource,
     FormatError, RestoreError, Restored,
 };
+pub use bytes::Bytes;
 pub use client::Client;
 pub use commit::Commit;
 pub use consumer::{Attachment, Consumer, Delivery, Settling};
@@ -72,9 +81,14 @@ pub use look::{PeekOptions, PeekPage, Peeked, PeekedState, TraceRoute, Traced};
 pub use message::{Message, MessageDecodeError, Receipt};
 pub use options::{ClientOptions, ConsumerOptions, ProducerOptions, PublisherOptions, SeekTo, Start};
 pub use publisher::{BatchConfirmation, CommitConfirmation, Confirmation, Numbered, Producer, Publisher};
-pub use quorate_types::{Kind, Reason, Refusal, Shards, TraceParent, TraceParentError};
+pub use quorate_types::{
+    Entropy, GroupId, Kind, LogId, Millis, NodeId, Reason, Refusal, Shards, ShardsError, TraceParent,
+    TraceParentError,
+};
 pub use quorate_wire::v1;
-pub use quorate_wire::{ClientFiles, ClientTls, Connect, KeyFiles, TlsError, TlsNet};
+pub use quorate_wire::{
+    AddressError, ChannelOptions, ClientFiles, ClientTls, Connect, KeyFiles, TcpNet, TlsError, TlsNet,
+};
 pub use reader::{ReadFrom, ReadOptions, Reader, StoredMessage};
 pub use routing::Headers;
 pub use settings::{ConfigureMode, SubscriptionSettings, TopicSettings};

@@ -177,20 +177,24 @@ impl Default for ProducerOptions {
 /// How a [`crate::Consumer`] behaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerOptions {
-    /// Messages that may be held unsettled: 1 to 10,000. Throughput is at most credit ÷ (time to process and settle one).
-    /// Default 1,000.
+    /// The most messages that the consumer may hold unsettled: 1 to 10,000. Throughput is at most credit ÷ (time to process and
+    /// settle one message). Default 1,000.
     pub credit: u32,
-    /// Who comes first: the higher. In a shared subscription messages go to the consumers of the highest priority that have
-    /// credit; in a failover subscription the active one has the highest. Default 0.
+    /// Limit on the total size of messages that have arrived and that the application has not taken yet. Default 32 MiB.
+    ///
+    /// Above the limit, deliveries pause until the application has taken half of it. Messages that are already on their way still
+    /// arrive, which adds up to about 12 MiB for each shard. A message that is larger than the limit is delivered like any other.
+    pub prefetch_bytes: usize,
+    /// Consumers with a higher priority are served first. In a shared subscription, messages go to the consumers of the highest
+    /// priority that have credit. In a failover subscription, the consumer with the highest priority is active. Default 0.
     pub priority: i32,
-    /// So many messages are handed out at most, of each shard, and when they are settled the consumer has ended: for one that
-    /// takes a few, and is to use up no attempt of another one. What is delivered again counts again.
-    /// Default 0: no limit.
+    /// The most messages to deliver from each shard. The consumer ends when they are settled, and uses up no attempts of other
+    /// messages. A redelivery counts again. Default 0: no limit.
     pub messages_max: u64,
 }
 
 impl Default for ConsumerOptions {
     fn default() -> Self {
-        Self { credit: 1_000, priority: 0, messages_max: 0 }
+        Self { credit: 1_000, prefetch_bytes: 32 << 20, priority: 0, messages_max: 0 }
     }
 }

@@ -83,6 +83,7 @@ pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure
         credit: args.credit.min(wanted),
         priority: args.priority,
         messages_max: args.count.unwrap_or_default(),
+        ..ConsumerOptions::default()
     };
     let mut consumer = client.consume(&args.subscription, options).await?;
     let (acks, settling) = mpsc::unbounded_channel();

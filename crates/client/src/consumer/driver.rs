@@ -1,5 +1,6 @@
 //! The task behind a consumer: keeps it attached, passes deliveries on, sends settles.
 
+use super::flow::{Control, Flow};
 use super::prefetched::Prefetched;
 use super::{Attachment, Delivery, Lease, Shared};
 use crate::backoff::Backoff;
@@ -44,14 +45,6 @@ struct Stream {
     requests: mpsc::Sender<v1::ConsumeRequest>,
     responses: Streaming<v1::ConsumeResponse>,
     pulse: Pulse,
-}
-
-/// Progress of an orderly detach. Deliveries are stopped first, because released messages would otherwise be sent back at once.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Flow {
-    Delivering,
-    Stopping,
-    Stopped,
 }
 
 /// Why attaching failed, or a stream ended.
@@ -149,7 +142,8 @@ impl Driver {
             let may_return = failure.refusal.reason == Reason::Unauthenticated
                 && attached_until.elapsed() < self.parts.client.options.attempt_timeout;
             if failure.is_final() && !may_return {
-                self.parts.prefetched.push(vec![Err(ConsumeError::Refused(failure.refusal))], Duration::ZERO);
+                let error = Err(ConsumeError::Refused(failure.refusal));
+                self.parts.prefetched.push(vec![(error, 0)], Duration::ZERO);
                 return;
             }
             tracing::debug!(refusal = %failure.refusal, "consumer lost its stream");
@@ -226,8 +220,8 @@ impl Driver {
         self.attachment.send_if_modified(|attachment| std::mem::take(&mut attachment.attached));
     }
 
-    /// Passes deliveries and settles until the stream breaks, or the consumer is closed and everything settled. The stream is
-    /// dropped then, before the next attach: what a node that is cut off still writes to it is leased to nobody.
+    /// Passes deliveries and settlements until the stream breaks, or until the consumer is closed and everything is settled. The
+    /// stream is dropped before the next attach, because a node that is cut off may still send deliveries whose leases have ended.
     async fn pump(&mut self, stream: Stream) -> Result<(), Failure> {
         let Stream { requests, mut responses, mut pulse } = stream;
         let shared = Arc::clone(&self.parts.shared);
@@ -236,16 +230,19 @@ impl Driver {
         let mut close_by: Option<Instant> = None;
         let mut retry_at: Option<Instant> = None;
         loop {
-            let (closed, waiting, in_flight) = self.parts.shared.look();
-            let must_stop = closed && flow == Flow::Delivering;
+            let (closed, waiting, in_flight) = shared.look();
+            if closed && flow == Flow::Stopped && self.parts.prefetched.release_all() {
+                // The releases are waiting to be sent now.
+                continue;
+            }
             let credit = shared.credit.load(Ordering::Relaxed);
-            let has_new_credit = !closed && credit != self.credit;
-            let sendable = must_stop
-                || has_new_credit
-                || (waiting && in_flight < SETTLES_IN_FLIGHT && retry_at.is_none());
-            let done = flow == Flow::Stopped && !waiting && in_flight == 0;
-            // Answers come behind deliveries, which a caller who waits for an answer does not take.
-            let may_read = in_flight > 0 || closed || self.parts.prefetched.has_room();
+            let control = flow.control(closed, self.parts.prefetched.fill(), credit != self.credit);
+            let sendable =
+                control.is_some() || (waiting && in_flight < SETTLES_IN_FLIGHT && retry_at.is_none());
+            let done = closed && flow == Flow::Stopped && !waiting && in_flight == 0;
+            // Answers arrive behind deliveries, and an application that waits for an answer takes no deliveries.
+            let may_read =
+                in_flight > 0 || closed || flow != Flow::Delivering || self.parts.prefetched.has_room();
             if closed && close_by.is_none() {
                 close_by = Some(Instant::now() + CLOSE_TIMEOUT);
             }
@@ -263,11 +260,8 @@ impl Driver {
                     if in_flight == 0 {
                         pulse.heard(Instant::now());
                     }
-                    if must_stop {
-                        flow = Flow::Stopping;
-                        permit.send(v1::ConsumeRequest { request: Some(Request::Stop(v1::Stop {})) });
-                    } else if has_new_credit {
-                        permit.send(self.change_credit(credit));
+                    if let Some(control) = control {
+                        permit.send(self.control_request(&mut flow, control, credit));
                     } else if let Some(settle) = self.parts.shared.settles().next() {
                         permit.send(v1::ConsumeRequest { request: Some(Request::Settle(settle)) });
                     }
@@ -291,23 +285,22 @@ impl Driver {
         }
     }
 
-    /// Adopts a new credit, and returns the request that tells the node.
-    fn change_credit(&mut self, credit: u32) -> v1::ConsumeRequest {
-        self.credit = credit;
-        self.parts.prefetched.set_limits(credit, self.parts.options.messages_max > 0);
-        v1::ConsumeRequest { request: Some(Request::Credit(v1::SetCredit { credit })) }
+    /// Builds a control request. `credit` is the application's choice, or 0 for the node's default.
+    fn control_request(&mut self, flow: &mut Flow, control: Control, credit: u32) -> v1::ConsumeRequest {
+        if control == Control::SetCredit && credit != self.credit {
+            self.credit = credit;
+            self.parts.prefetched.set_limits(credit, self.parts.options.messages_max > 0);
+        }
+        flow.request(control, self.parts.prefetched.credit())
     }
 
-    /// True: a settle has to be sent again, a little later.
+    /// Handles a response. Returns true if a settlement has to be sent again after a pause.
     fn take(&mut self, response: v1::ConsumeResponse, flow: &mut Flow) -> bool {
         self.backoff.reset();
         match response.response {
             Some(Response::Deliveries(deliveries)) => self.prefetch(deliveries),
             Some(Response::Settled(settled)) => return self.settled(&settled),
-            Some(Response::Stopped(_)) => {
-                *flow = Flow::Stopped;
-                self.parts.prefetched.release_all();
-            }
+            Some(Response::Stopped(_)) => *flow = Flow::Stopped,
             // `Attached` is only the first response. `None` is a response that this client does not know.
             Some(Response::Attached(_)) | None => {}
         }
@@ -340,8 +333,9 @@ impl Driver {
             }
             items.reserve(run.messages.len());
             for ((position, encoded), at) in numbered(delivery.first_position, run.messages).zip(0..) {
+                let bytes = encoded.len();
                 let message = Message::decode(encoded).map_err(|_| ConsumeError::Malformed { position });
-                items.push(message.map(|message| Delivery {
+                let item = message.map(|message| Delivery {
                     position,
                     attempt: delivery.attempt,
                     topic: Arc::clone(&self.topic),
@@ -349,7 +343,8 @@ impl Driver {
                     timestamp: Millis::new(run.timestamp_ms),
                     message,
                     lease: Lease { generation, epoch: self.epoch, shared: Arc::clone(&self.parts.shared) },
-                }));
+                });
+                items.push((item, bytes));
             }
         }
         self.parts.prefetched.push(items, Duration::from_millis(deliveries.lease_timeout_ms));

@@ -1,6 +1,7 @@
-//! Consuming: a handle that hands out deliveries, and a task that keeps attached and settles.
+//! Consuming: a handle that yields deliveries, and a task that keeps the consumer attached and sends settlements.
 
 mod driver;
+mod flow;
 mod prefetched;
 mod settles;
 mod sources;
@@ -25,14 +26,15 @@ use tokio::sync::{Notify, oneshot, watch};
 
 /// Deliveries of a subscription, as a stream.
 ///
-/// It stays attached by itself: when the connection breaks it attaches again through another node, as the same consumer. What
-/// was held unsettled then is delivered again at once, in order and with the next attempt; settling the former delivery says
-/// [`SettleError::Detached`] or [`SettleError::Stale`]. Until then nothing is handed out of what had come before.
+/// When the connection breaks, the consumer attaches again through another node, with the same identity. Its unsettled messages
+/// are then redelivered at once, in order and with the next attempt number. Settling an earlier delivery fails with
+/// [`SettleError::Detached`] or [`SettleError::Stale`]. Prefetched messages of the broken connection are discarded.
 ///
-/// In a namespace with several shards it is attached to each of them, through whatever node, and merges what they deliver: in order
-/// on each shard, and so of each key and of each topic that is not spread. Its credit is shared out among them, at least 1 for each.
+/// In a namespace with several shards the consumer attaches to each shard and merges their deliveries. Order is kept within a shard,
+/// and therefore for each key and each topic that is not spread. The shards share the credit, with at least 1 each.
 ///
-/// Messages are prefetched up to the credit. Their leases are extended for as long as the application keeps taking deliveries.
+/// Messages are prefetched up to the credit and up to [`crate::ConsumerOptions::prefetch_bytes`]. Their leases are extended for as
+/// long as the application keeps taking deliveries.
 ///
 /// Dropping the consumer detaches it: pending settles are still sent, and prefetched messages are released without using up an
 /// attempt. [`Consumer::close`] waits for that.
@@ -141,7 +143,7 @@ impl Consumer {
         let mut without_item = Poll::Ready(None);
         for index in (self.next_source..self.sources.len()).chain(0..self.next_source) {
             let source = &self.sources[index];
-            match source.prefetched.poll_next(cx) {
+            match source.prefetched.poll_next(cx, &source.shared.asked) {
                 Poll::Ready(Some(item)) => {
                     source.shared.taken.fetch_add(item.is_ok().into(), Ordering::Relaxed);
                     self.next_source = index + 1;

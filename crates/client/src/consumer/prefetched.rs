@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Leases of prefetched messages are extended after a quarter of their timeout, so the application has at least three quarters.
@@ -17,14 +18,35 @@ const CAPACITY_PER_CREDIT: usize = 2;
 
 type Item = Result<Delivery, ConsumeError>;
 
+/// The size of the queue in bytes, compared with its limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fill {
+    /// At most half of the limit.
+    Low,
+    High,
+    /// More than the limit.
+    Full,
+}
+
 /// The queue between a consumer's task and its handle, in order of arrival.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Prefetched(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct Entry {
+    item: Item,
+    /// The size of the encoded message.
+    bytes: usize,
+    /// When the item arrived or its lease was last extended.
+    since: Instant,
+}
 
 #[derive(Debug, Default)]
 struct State {
-    /// Each item with the time at which it arrived or its lease was last extended.
-    items: VecDeque<(Item, Instant)>,
+    items: VecDeque<Entry>,
+    /// The total size of the items.
+    bytes: usize,
+    bytes_max: usize,
     credit: usize,
     /// The node sends a limited number of messages, so a delivery that is released would not be replaced.
     is_counted: bool,
@@ -35,6 +57,10 @@ struct State {
 }
 
 impl Prefetched {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self(Arc::new(Mutex::new(State { bytes_max, ..State::default() })))
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -45,17 +71,28 @@ impl Prefetched {
         (state.credit, state.is_counted) = (credit.max(1) as usize, is_counted);
     }
 
+    /// The credit that is in effect on the current attachment.
+    pub(super) fn credit(&self) -> u32 {
+        u32::try_from(self.state().credit).unwrap_or(u32::MAX)
+    }
+
     /// Whether the task should read more deliveries. It is notified when this becomes true again.
     pub(super) fn has_room(&self) -> bool {
         let state = self.state();
         state.items.len() <= state.credit
     }
 
-    /// Appends items. Beyond the capacity the oldest are released; their leases have most likely ended.
-    pub(super) fn push(&self, items: Vec<Item>, lease_timeout: Duration) {
+    /// How full the queue is. The task is notified when this becomes [`Fill::Low`].
+    pub(super) fn fill(&self) -> Fill {
+        self.state().fill()
+    }
+
+    /// Appends items, each with its size in bytes. Beyond the capacity the oldest are released; their leases have most likely ended.
+    pub(super) fn push(&self, items: Vec<(Item, usize)>, lease_timeout: Duration) {
         let (mut state, now) = (self.state(), Instant::now());
         state.lease_timeout = lease_timeout;
-        state.items.extend(items.into_iter().map(|item| (item, now)));
+        state.bytes += items.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        state.items.extend(items.into_iter().map(|(item, bytes)| Entry { item, bytes, since: now }));
         if !state.is_counted {
             let capacity = state.credit * CAPACITY_PER_CREDIT;
             state.release_beyond(capacity);
@@ -63,9 +100,13 @@ impl Prefetched {
         wake(state);
     }
 
-    /// Returns all deliveries to the subscription without using up an attempt. After a detach they are only dropped.
-    pub(super) fn release_all(&self) {
-        self.state().release_beyond(0);
+    /// Returns all deliveries to the subscription without using up an attempt. After a detach they are only dropped. Returns
+    /// false if the queue was empty.
+    pub(super) fn release_all(&self) -> bool {
+        let mut state = self.state();
+        let had_items = !state.items.is_empty();
+        state.release_beyond(0);
+        had_items
     }
 
     /// Marks the end: no items will be added.
@@ -75,18 +116,18 @@ impl Prefetched {
         wake(state);
     }
 
-    /// Takes the oldest item. `None` after the end.
+    /// Takes the oldest item. `None` after the end. Notifies `task` when the queue has room again.
     ///
     /// Leases are extended here and not by a timer, so that the messages of an application that hangs go to other consumers.
-    pub(super) fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<Item>> {
+    pub(super) fn poll_next(&self, cx: &Context<'_>, task: &Notify) -> Poll<Option<Item>> {
         let mut state = self.state();
         state.extend_leases_if_due();
         match state.items.pop_front() {
-            Some((item, _)) => {
-                if let Ok(delivery) = &item
-                    && state.items.len() == state.credit
-                {
-                    delivery.lease.shared.asked.notify_one();
+            Some(Entry { item, bytes, .. }) => {
+                let was_low = state.fill() == Fill::Low;
+                state.bytes -= bytes;
+                if state.items.len() == state.credit || (!was_low && state.fill() == Fill::Low) {
+                    task.notify_one();
                 }
                 Poll::Ready(Some(item))
             }
@@ -100,20 +141,31 @@ impl Prefetched {
 }
 
 impl State {
+    fn fill(&self) -> Fill {
+        match self.bytes {
+            bytes if bytes > self.bytes_max => Fill::Full,
+            bytes if bytes > self.bytes_max / 2 => Fill::High,
+            _ => Fill::Low,
+        }
+    }
+
     fn release_beyond(&mut self, count: usize) {
         let excess = self.items.len().saturating_sub(count);
-        for delivery in self.items.drain(..excess).filter_map(|(item, _)| item.ok()) {
-            delivery.enqueue(Verdict::Release, None, None);
+        for Entry { item, bytes, .. } in self.items.drain(..excess) {
+            self.bytes -= bytes;
+            if let Ok(delivery) = item {
+                delivery.enqueue(Verdict::Release, None, None);
+            }
         }
     }
 
     fn extend_leases_if_due(&mut self) {
-        let Some((_, oldest)) = self.items.front() else { return };
+        let Some(Entry { since: oldest, .. }) = self.items.front() else { return };
         let now = Instant::now();
         if self.lease_timeout.is_zero() || now - *oldest < self.lease_timeout / EXTENSIONS_PER_TIMEOUT {
             return;
         }
-        for (item, since) in &mut self.items {
+        for Entry { item, since, .. } in &mut self.items {
             *since = now;
             if let Ok(delivery) = item {
                 delivery.enqueue(Verdict::Extend, None, None);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, oneshot, watch};
 
-/// What a consumer that does not say asks for, as the nodes have it.
+/// The credit that nodes grant when a consumer asks for 0.
 const CREDIT_DEFAULT: u32 = 1_000;
 
 /// A consumer's deliveries from one shard.
@@ -23,13 +23,13 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Nothing more is taken; what was asked to be settled still is.
+    /// Ends deliveries. Pending settlements are still sent.
     pub(super) fn shut(&self) {
         self.shared.settles().closed = true;
         self.shared.asked.notify_one();
     }
 
-    /// Waits for the end of one that was shut.
+    /// Waits until the task has detached, after [`Self::shut`].
     pub(super) async fn closed(&mut self) {
         if let Some(closed) = self.closed.take() {
             // An error means that the task is gone already.
@@ -45,7 +45,7 @@ impl Drop for Source {
     }
 }
 
-/// A consumer of the shard that the client is for, or of all that the namespace has.
+/// Attaches a consumer to the client's shard, or to all shards of the namespace.
 pub(crate) async fn start(
     client: Client,
     subscription: &str,
@@ -53,7 +53,7 @@ pub(crate) async fn start(
 ) -> Result<Consumer, ConsumeError> {
     if client.seems_alone() {
         match attach(vec![client.clone()], subscription, &options).await {
-            // There are several, of which it knows now.
+            // The namespace has several shards.
             Err(ConsumeError::Refused(refusal))
                 if refusal.reason == Reason::WrongShard && client.shard().is_none() => {}
             attached => return attached,
@@ -66,17 +66,17 @@ pub(crate) async fn start(
     attach(clients, subscription, &options).await
 }
 
-/// One after the other, in the order of the shards: so of two consumers that begin together with an exclusive subscription one gets
-/// all of it.
+/// Attaches to the shards in order, so that one of two consumers that compete for an exclusive subscription gets all shards.
 async fn attach(
     clients: Vec<Client>,
     subscription: &str,
     options: &ConsumerOptions,
 ) -> Result<Consumer, ConsumeError> {
     let shares = shares(options.credit, clients.len());
+    let prefetch_bytes = options.prefetch_bytes / clients.len().max(1);
     let mut sources: Vec<Source> = Vec::with_capacity(clients.len());
     for (client, credit) in clients.into_iter().zip(shares) {
-        let options = ConsumerOptions { credit, ..options.clone() };
+        let options = ConsumerOptions { credit, prefetch_bytes, ..options.clone() };
         match source(client, subscription, options).await {
             Ok(source) => sources.push(source),
             Err(error) => {
@@ -106,14 +106,14 @@ async fn source(
         taken: AtomicU64::new(0),
     });
     let (closing, closed) = oneshot::channel();
-    let prefetched = Prefetched::default();
+    let prefetched = Prefetched::new(options.prefetch_bytes);
     let parts =
         driver::Parts { client, options, shared: Arc::clone(&shared), prefetched: prefetched.clone() };
     let attachment = driver::attach_first(parts, closing).await?;
     Ok(Source { attachment, prefetched, shared, closed: Some(closed) })
 }
 
-/// How a credit is shared out. Nothing is moved between shards: what one does not use another one does not get.
+/// Divides a credit among shards. Credit that one shard does not use is not moved to another.
 fn shares(credit: u32, shards: usize) -> Vec<u32> {
     if shards < 2 {
         return vec![credit];

@@ -11,7 +11,7 @@ use quorate_wire::v1;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const SOON: Duration = Duration::from_secs(10);
+pub(crate) const SOON: Duration = Duration::from_secs(10);
 
 fn deliveries(first_position: u64, attempt: u32, count: usize) -> v1::Deliveries {
     let messages = vec![Bytes::from_static(b"\x22\x01x"); count];
@@ -22,7 +22,7 @@ fn deliveries(first_position: u64, attempt: u32, count: usize) -> v1::Deliveries
     }
 }
 
-async fn client_of(fake: &Fake) -> Client {
+pub(crate) async fn client_of(fake: &Fake) -> Client {
     Client::new(&[fake.serve().await], ClientOptions::default()).unwrap()
 }
 
@@ -30,7 +30,7 @@ async fn consumer_of(fake: &Fake) -> Consumer {
     client_of(fake).await.consume("s", ConsumerOptions::default()).await.unwrap()
 }
 
-async fn next_of(consumer: &mut Consumer) -> Delivery {
+pub(crate) async fn next_of(consumer: &mut Consumer) -> Delivery {
     timeout(SOON, consumer.next()).await.unwrap().unwrap().unwrap()
 }
 
@@ -246,7 +246,7 @@ async fn a_missing_subscription_is_said_at_once_and_a_deleted_one_ends_the_strea
     assert!(timeout(SOON, consumer.next()).await.unwrap().is_none());
 }
 
-fn sent_with(fake: &Fake, verdict: v1::Verdict) -> Vec<u64> {
+pub(crate) fn sent_with(fake: &Fake, verdict: v1::Verdict) -> Vec<u64> {
     let state = fake.state();
     let settlements = state.settles.iter().flat_map(|settle| &settle.settlements);
     settlements.filter(|s| s.verdict() == verdict).flat_map(|s| s.first..=s.last).collect()

@@ -1,5 +1,6 @@
 //! A node that keeps its promises in memory, breaks connections when told so, and records what it was sent.
 
+use crate::cancelling::FakeAdmin;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use quorate_types::{Reason, Refusal};
@@ -12,7 +13,7 @@ use quorate_wire::{Listen, ServerOptions, TcpNet, error_of, server, status_of, v
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -52,6 +53,10 @@ pub(crate) struct State {
     pub(crate) deliveries: VecDeque<v1::Deliveries>,
     /// The responses sent before the next settle or stop is answered.
     pub(crate) before_settled: Vec<v1::Deliveries>,
+    /// Responses that are sent as fast as the client reads them, except between `Stop` and the next `SetCredit`.
+    pub(crate) backlog: VecDeque<v1::Deliveries>,
+    /// The shard that attaches a consumer but never answers.
+    pub(crate) silent_shard: Option<u32>,
     pub(crate) attaches: Vec<v1::Attach>,
     /// The settles of all commits.
     pub(crate) committed: Vec<v1::CommitSettle>,
@@ -85,6 +90,10 @@ pub(crate) struct Fake {
     state: Arc<Mutex<State>>,
     /// Ends every consumer's stream.
     pub(crate) cut: Arc<Notify>,
+    /// The number of consumer streams that are open.
+    pub(crate) attached: watch::Sender<u32>,
+    /// The number of `Stop` requests received.
+    pub(crate) stops: watch::Sender<u32>,
 }
 
 impl Fake {
@@ -96,10 +105,21 @@ impl Fake {
     pub(crate) async fn serve(&self) -> String {
         let bound = TcpNet.bind("127.0.0.1:0").await.unwrap();
         let router = server(&ServerOptions::default())
+            .add_service(FakeAdmin)
             .add_service(PublisherServer::new(self.clone()))
             .add_service(ConsumerServer::new(self.clone()));
         tokio::spawn(router.serve_with_incoming(bound.incoming));
         bound.address.to_string()
+    }
+
+    /// Records a settle and returns the responses to send.
+    fn settle(&self, settle: v1::Settle) -> Vec<Consumed> {
+        let result = |s: &v1::Settlement| v1::SettleResult { settled: s.last - s.first + 1, stale: 0 };
+        let results = settle.settlements.iter().map(result).collect();
+        let settled = Consumed::Settled(v1::Settled { id: settle.id, results, error: None });
+        let mut state = self.state();
+        state.settles.push(settle);
+        state.before_settled.drain(..).map(Consumed::Deliveries).chain([settled]).collect()
     }
 
     fn publish(&self, request: v1::PublishRequest) -> Result<Vec<Stored>, Refusal> {
@@ -254,19 +274,26 @@ impl Consumer for Fake {
             return Err(status_of(&Refusal::new(reason, "the subscription \"s\" does not exist")));
         }
         let (sender, receiver) = mpsc::channel(16);
-        tokio::spawn(consume(self.clone(), requests.into_inner(), sender));
+        let fake = self.clone();
+        tokio::spawn(async move {
+            fake.attached.send_modify(|count| *count += 1);
+            consume(&fake, requests.into_inner(), sender).await;
+            fake.attached.send_modify(|count| *count -= 1);
+        });
         Ok(Response::new(ReceiverStream::new(receiver).boxed()))
     }
 }
 
 async fn consume(
-    fake: Fake,
+    fake: &Fake,
     mut requests: Streaming<v1::ConsumeRequest>,
     sender: mpsc::Sender<Result<v1::ConsumeResponse, Status>>,
 ) {
     let send =
         async |response| sender.send(Ok(v1::ConsumeResponse { response: Some(response) })).await.is_ok();
+    let mut is_delivering = false;
     loop {
+        let has_backlog = is_delivering && !fake.state().backlog.is_empty();
         let request = tokio::select! {
             biased;
             () = fake.cut.notified() => {
@@ -274,11 +301,19 @@ async fn consume(
                 return;
             }
             request = requests.next() => request,
+            Ok(permit) = sender.reserve(), if has_backlog => {
+                let response = fake.state().backlog.pop_front().map(Consumed::Deliveries);
+                permit.send(Ok(v1::ConsumeResponse { response }));
+                continue;
+            }
         };
         let Some(Ok(request)) = request else { return };
         match request.request {
+            Some(ConsumeKind::Attach(attach))
+                if attach.shard.is_some() && attach.shard == fake.state().silent_shard => {}
             Some(ConsumeKind::Attach(attach)) => {
                 let credit = attach.credit;
+                is_delivering = true;
                 let deliveries = {
                     let mut state = fake.state();
                     state.attaches.push(attach);
@@ -291,22 +326,13 @@ async fn consume(
                 }
             }
             Some(ConsumeKind::Settle(settle)) => {
-                let results = settle
-                    .settlements
-                    .iter()
-                    .map(|s| v1::SettleResult { settled: s.last - s.first + 1, stale: 0 });
-                let settled = v1::Settled { id: settle.id, results: results.collect(), error: None };
-                let before = {
-                    let mut state = fake.state();
-                    state.settles.push(settle);
-                    std::mem::take(&mut state.before_settled)
-                };
-                for deliveries in before {
-                    send(Consumed::Deliveries(deliveries)).await;
+                for response in fake.settle(settle) {
+                    send(response).await;
                 }
-                send(Consumed::Settled(settled)).await;
             }
             Some(ConsumeKind::Stop(_)) => {
+                is_delivering = false;
+                fake.stops.send_modify(|count| *count += 1);
                 let in_flight = std::mem::take(&mut fake.state().before_settled);
                 for deliveries in in_flight {
                     send(Consumed::Deliveries(deliveries)).await;
@@ -314,6 +340,7 @@ async fn consume(
                 send(Consumed::Stopped(v1::Stopped {})).await;
             }
             Some(ConsumeKind::Credit(v1::SetCredit { credit })) => {
+                is_delivering = true;
                 let deliveries = fake.state().after_credit.remove(&credit);
                 if let Some(deliveries) = deliveries {
                     send(Consumed::Deliveries(deliveries)).await;

@@ -2,8 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test")]
 
+mod cancelling;
 mod consuming;
+mod exports;
 mod fake;
 mod pausing;
+mod prefetching;
 mod producing;
 mod publishing;

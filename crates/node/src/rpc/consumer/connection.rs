@@ -3,9 +3,9 @@
 use super::followed::Followed;
 use super::outbox::{Outbox, Outgoing};
 use super::permit::Permit;
-use super::{attach, settle};
+use super::{attach, settle, unsent};
 use crate::data::delivery::{Cutter, Seat};
-use crate::data::forwarder::{Numbering, Operation, answer_by};
+use crate::data::forwarder::{Answer, Numbering, Operation, answer_by};
 use crate::data::gateway::{Gateway, Running};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
@@ -48,21 +48,32 @@ pub(super) struct Connection {
     /// How many messages each of the settles names, and all of them together.
     named: (VecDeque<u64>, u64),
     /// The change of credit that is not done yet: one at a time, the client waits with what it says next.
-    crediting: Option<oneshot::Receiver<crate::data::forwarder::Answer>>,
+    crediting: Option<oneshot::Receiver<Answer>>,
+    /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
+    extending: Option<oneshot::Receiver<Answer>>,
     /// Answers that are to be sent, oldest first: no more than settles.
     answers: VecDeque<Response>,
     /// How many of the messages granted to it are in responses that were handed to the outbox.
     queued: u64,
-    /// Messages that it may still be sent. 0 after it has asked to stop.
+    /// Number of messages that may still be sent to the consumer.
     left: u64,
-    /// It was sent all that it wants, and the group was told so.
+    /// The credit was set to 0, because the consumer has stopped deliveries or has reached its `messages_max`.
     has_enough: bool,
-    /// The caller asked to stop deliveries, and ends the stream itself.
-    stopped: bool,
+    flow: Flow,
     /// The caller ended its side.
     ended: bool,
     /// Messages that it holds and that are followed.
     followed: Followed,
+}
+
+/// Whether deliveries are sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flow {
+    Sending,
+    /// The client sent `Stop`. It resumes with `SetCredit`, or ends the stream itself.
+    Stopped,
+    /// The new credit is being committed. No request is read until then, so deliveries wait: the client could not stop them.
+    Resuming,
 }
 
 /// Why a connection is over: `None` in good order.
@@ -89,20 +100,21 @@ impl Connection {
             settles: FuturesOrdered::new(),
             named: (VecDeque::new(), 0),
             crediting: None,
+            extending: None,
             answers: VecDeque::new(),
             queued: 0,
             left: if messages_max == 0 { u64::MAX } else { messages_max },
             has_enough: false,
-            stopped: false,
+            flow: Flow::Sending,
             ended: false,
             followed: Followed::default(),
         }
     }
 
-    /// Serves until the consumer is over, and says why.
+    /// Serves the stream until it ends, and returns the reason.
     pub(super) async fn serve(&mut self, mut requests: Streaming<v1::ConsumeRequest>) -> End {
         loop {
-            if self.left == 0 {
+            if self.left == 0 || self.flow == Flow::Stopped {
                 self.say_enough();
             }
             if self.settles.is_empty() && self.answers.is_empty() && (self.ended || self.has_had_its_share())
@@ -113,7 +125,8 @@ impl Connection {
                 && self.crediting.is_none()
                 && self.named.1 < NAMED_MAX
                 && self.settles.len() + self.answers.len() < SETTLES_MAX;
-            let has_output = !self.answers.is_empty() || (!self.runs.is_empty() && self.left > 0);
+            let may_deliver = self.flow == Flow::Sending && self.left > 0;
+            let has_output = !self.answers.is_empty() || (may_deliver && !self.runs.is_empty());
             tokio::select! {
                 biased;
                 closed = &mut self.closed => {
@@ -124,13 +137,28 @@ impl Connection {
                 () = self.permit.changed() => if let Err(refusal) = self.permit.check() {
                     return Some(refusal);
                 },
-                // Whatever became of it; the next one may come.
-                _ = async { self.crediting.as_mut()?.await.ok() }, if self.crediting.is_some() => self.crediting = None,
+                answer = async { self.crediting.as_mut()?.await.ok() }, if self.crediting.is_some() => {
+                    if let Err(refusal) = self.credit_changed(answer) {
+                        return Some(refusal);
+                    }
+                }
                 Some(settled) = self.settles.next(), if !self.settles.is_empty() => {
                     self.named.1 -= self.named.0.pop_front().unwrap_or_default();
                     self.gateway.metrics().settled(&settled);
                     self.answers.push_back(Response::Settled(settled));
                 }
+                // Before the output: `Stop` must take effect even if the client reads as fast as the node sends.
+                request = requests.message(), if may_read => match request {
+                    Ok(Some(v1::ConsumeRequest { request: Some(request) })) => if let Err(refusal) = self.request(request) {
+                        return Some(refusal);
+                    },
+                    Ok(Some(_)) => return Some(invalid("a request without content")),
+                    Ok(None) => self.ended = true,
+                    // A request that exceeded a limit is reported. Any other error means that the client has disconnected.
+                    Err(status) => {
+                        return Some(refusal_of(&status)).filter(|refusal| refusal.reason == Reason::LimitReached);
+                    }
+                },
                 permit = self.outbox.tx.clone().reserve_owned(), if has_output => {
                     let Ok(permit) = permit else { return None };
                     match self.output().await {
@@ -145,17 +173,6 @@ impl Connection {
                 Some(run) = self.granted.recv(), if self.runs.is_empty() => self.take_runs(run),
                 // What it was sent may be settled by a commit, or be over, of which nothing is heard here.
                 () = sleep(SHARE_EVERY), if self.left == 0 => {}
-                request = requests.message(), if may_read => match request {
-                    Ok(Some(v1::ConsumeRequest { request: Some(request) })) => if let Err(refusal) = self.request(request) {
-                        return Some(refusal);
-                    },
-                    Ok(Some(_)) => return Some(invalid("a request without content")),
-                    Ok(None) => self.ended = true,
-                    // What was refused unread says why; else the caller is gone.
-                    Err(status) => {
-                        return Some(refusal_of(&status)).filter(|refusal| refusal.reason == Reason::LimitReached);
-                    }
-                },
             }
         }
     }
@@ -242,10 +259,12 @@ impl Connection {
         Ok(Some(Outgoing { response: Ok(response), written }))
     }
 
-    /// It was sent all that it wants, and holds none of that any more: what is leased to it beside returns when this ends.
+    /// Whether the consumer has reached its `messages_max` and holds no sent message. Unsent messages return when the stream ends.
     fn has_had_its_share(&self) -> bool {
         let held = || self.running.delivery.replica().leases(self.consumer);
-        self.left == 0 && !self.stopped && held().iter().all(|run| run.granted_before >= self.queued)
+        self.left == 0
+            && self.flow != Flow::Stopped
+            && held().iter().all(|run| run.granted_before >= self.queued)
     }
 
     /// The first of what waits that is still leased to this consumer. What waited for a slow reader until its lease ended is
@@ -268,10 +287,15 @@ impl Connection {
             }
             Request::Settle(v1::Settle { id, settlements }) => {
                 self.settle(id, &settlements);
+                if self.flow == Flow::Stopped
+                    && settlements.iter().any(|s| s.verdict() == v1::Verdict::Extend)
+                {
+                    self.extend_unsent();
+                }
                 Ok(())
             }
             Request::Stop(v1::Stop {}) => {
-                (self.left, self.stopped) = (0, true);
+                self.flow = Flow::Stopped;
                 self.answers.push_back(Response::Stopped(v1::Stopped {}));
                 Ok(())
             }
@@ -280,11 +304,42 @@ impl Connection {
                     return Err(invalid("the credit is 0; it must be 1 or more"));
                 }
                 let credit = attach::credit(credit, &self.gateway)?;
+                if self.flow == Flow::Stopped {
+                    self.flow = Flow::Resuming;
+                    self.has_enough &= self.left == 0;
+                    self.extend_unsent();
+                }
                 let credit = if self.has_enough { 0 } else { credit };
-                // Not answered: a client that hears nothing of it sees how much it gets.
+                // The client receives no answer; it sees the effect in its deliveries.
                 let op = Op::SetCredit { consumer: self.consumer, credit };
                 self.submit(op).map(|answer| self.crediting = Some(answer))
             }
+        }
+    }
+
+    /// # Errors
+    /// `UNAVAILABLE` if a credit that resumes deliveries was not set. The consumer would otherwise keep a credit of 0.
+    fn credit_changed(&mut self, answer: Option<Answer>) -> Result<(), Refusal> {
+        self.crediting = None;
+        if self.flow != Flow::Resuming {
+            return Ok(());
+        }
+        self.flow = Flow::Sending;
+        let failed = || Refusal::new(Reason::Unavailable, "deliveries could not be resumed: attach again");
+        answer.and_then(|answer| answer.reply.ok()).map(drop).ok_or_else(failed)
+    }
+
+    /// Extends the leases of messages that are held back by `Stop`. The client cannot extend messages that it has not received, and
+    /// an expired lease would use up an attempt.
+    fn extend_unsent(&mut self) {
+        let in_flight = self.extending.as_mut().map(oneshot::Receiver::try_recv);
+        if matches!(in_flight, Some(Err(oneshot::error::TryRecvError::Empty))) {
+            return;
+        }
+        let leases = self.running.delivery.replica().leases(self.consumer);
+        let settlements = unsent::extensions(&leases, self.queued);
+        if !settlements.is_empty() {
+            self.extending = self.submit(Op::Settle { consumer: self.consumer, settlements }).ok();
         }
     }
 
@@ -307,7 +362,7 @@ impl Connection {
         });
     }
 
-    fn submit(&self, op: Op) -> Result<oneshot::Receiver<crate::data::forwarder::Answer>, Refusal> {
+    fn submit(&self, op: Op) -> Result<oneshot::Receiver<Answer>, Refusal> {
         let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
         self.running.forwarder.submit(operation)
     }

@@ -6,6 +6,7 @@ mod followed;
 mod outbox;
 mod permit;
 mod settle;
+mod unsent;
 
 pub(super) use attach::token;
 pub(super) use settle::{check_count, settlements};

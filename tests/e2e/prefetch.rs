@@ -1,0 +1,52 @@
+//! A consumer whose messages are too large to prefetch up to its credit.
+
+use crate::harness::{Cluster, PATIENCE, get};
+use anyhow::{Context, Result, ensure};
+use quorate_client::v1::SubscriptionConfig;
+use quorate_client::{ConsumerOptions, Message, PublisherOptions};
+use std::time::Duration;
+use tokio::time::{interval, timeout};
+
+const MESSAGES: u64 = 100;
+const MESSAGE_BYTES: usize = 1_000_000;
+/// The limit of 4 messages, the HTTP/2 window and the node's queue, with a margin.
+const AHEAD_MAX: u64 = 30;
+/// The work on all messages takes longer than a lease, so the leases of unsent messages have to be extended.
+const WORK: Duration = Duration::from_millis(100);
+const LEASE_TIMEOUT_MS: u64 = 5_000;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn slow_worker_prefetches_few_large_messages_and_uses_up_no_attempts() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(0)?;
+    client.create_topic("videos", Default::default()).await?;
+    let config = SubscriptionConfig { lease_timeout_ms: LEASE_TIMEOUT_MS, ..SubscriptionConfig::default() };
+    client.create_subscription("videos", config, &[("videos", "#")]).await?;
+    let publisher = client.publisher(PublisherOptions::default());
+    for _ in 0..MESSAGES {
+        publisher.publish("videos", Message::new(vec![b'x'; MESSAGE_BYTES])).await?;
+    }
+
+    let options = ConsumerOptions { prefetch_bytes: 4 * MESSAGE_BYTES, ..ConsumerOptions::default() };
+    let mut consumer = client.consume("videos", options).await?;
+    let mut work = interval(WORK);
+    for position in 0..MESSAGES {
+        let delivery = timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??;
+        let found = (delivery.position, delivery.attempt);
+        ensure!(found == (position, 1), "expected the first attempt of {position}, found {found:?}");
+        work.tick().await;
+        delivery.ack().await?;
+        let sent = delivered(&cluster).await?;
+        ensure!(sent <= position + AHEAD_MAX, "{sent} were sent when message {position} was acked");
+    }
+    consumer.close().await;
+    cluster.finish().await
+}
+
+/// The number of messages that the node has sent to consumers.
+async fn delivered(cluster: &Cluster) -> Result<u64> {
+    let (_, metrics) = get(cluster.nodes[0].ports.http, "/metrics").await?;
+    let value = metrics.lines().find_map(|line| line.strip_prefix("quorate_delivered_messages_total "));
+    Ok(value.context("the metric is missing")?.parse()?)
+}
