@@ -24,6 +24,8 @@ mod letters;
 mod members;
 mod namespaces;
 mod operations;
+mod pods;
+mod prefetch;
 mod quorum;
 mod quotas;
 mod refusals;

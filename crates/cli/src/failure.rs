@@ -54,6 +54,12 @@ pub(crate) enum Failure {
     Exposed(#[from] ExposureError),
     #[error(transparent)]
     Tls(#[from] TlsError),
+    #[error(
+        "a certificate was rejected: {}; check that --ca has signed the node's certificate, that the certificate lists the \
+         host in --nodes, and that the node accepts --cert",
+        .0.message
+    )]
+    Certificate(Refusal),
     #[error("{message}")]
     CannotStart { code: &'static str, message: String },
     #[error("{message}")]
@@ -112,7 +118,7 @@ impl Failure {
             Self::Malformed { .. } => "MALFORMED_MESSAGE",
             Self::Config(failure) => failure.code(),
             Self::Exposed(error) => error.code(),
-            Self::Tls(_) => "TLS_UNUSABLE",
+            Self::Tls(_) | Self::Certificate(_) => "TLS_UNUSABLE",
             Self::CannotStart { code, .. } => code,
             Self::StorageFailed { .. } => Reason::StorageFailed.code(),
             Self::Process(ProcessError::Ended { .. }) => "NODE_ENDED",
@@ -153,7 +159,7 @@ impl Failure {
             },
             Self::StorageFailed { .. } => Exit::StorageFailed,
             Self::Process(_) | Self::Input { .. } | Self::Directory { .. } | Self::Backup(_) => Exit::Machine,
-            Self::Tls(_) => Exit::Machine,
+            Self::Tls(_) | Self::Certificate(_) => Exit::Machine,
             Self::Output(_) | Self::Runtime { .. } => Exit::Machine,
             Self::ReaderGone => Exit::Done,
         }

@@ -14,6 +14,7 @@ mod observe;
 mod rpc;
 
 pub use auth::{TokenKeys, TokenKeysError};
+pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
 pub use cluster::recovery::{RecoverableGroup, Recovery, RecoveryError};
 pub use config::auth::AuthConfig;

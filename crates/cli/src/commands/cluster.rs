@@ -1,5 +1,6 @@
 //! `quorate cluster …`
 
+mod drain;
 mod moving;
 mod recover;
 mod status;
@@ -9,7 +10,6 @@ use crate::clients::connect;
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::{Args, Subcommand};
-use quorate_client::Client;
 use serde_json::json;
 use std::time::Duration;
 
@@ -86,35 +86,18 @@ enum ClusterCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Make a node ready to be stopped: others lead, clients go elsewhere. Refused where a majority would be lost, and still would
-    /// after --timeout: so long it waits for others to come back.
-    Drain {
-        #[command(flatten)]
-        which: Which,
-        /// How long it may be away: after that another node can be drained.
-        #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
-        lasts: Duration,
-        #[command(flatten)]
-        client: ClientArgs,
-    },
-    /// Let a node serve that was drained; a restart does that by itself.
+    /// Prepare a node to be stopped.
+    ///
+    /// Moves its leaders and clients to other nodes. Waits up to --timeout until the other nodes have a majority without it, and
+    /// fails if they do not. Fails at once on a certificate error.
+    Drain(drain::DrainArgs),
+    /// Let a drained node serve again; a restart does the same.
     Undrain {
         #[command(flatten)]
-        which: Which,
+        target: drain::Target,
         #[command(flatten)]
         client: ClientArgs,
     },
-}
-
-/// One node.
-#[derive(Args, Debug)]
-#[group(required = true, multiple = false)]
-struct Which {
-    /// Its id.
-    node: Option<u64>,
-    /// The node at the first of the addresses to ask: by default the one on this machine.
-    #[arg(long)]
-    local: bool,
 }
 
 /// How long something that goes on by itself is waited for.
@@ -163,28 +146,7 @@ pub(crate) async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure
             let done = moving::rebalance(&connect(&client).await?, patience.wait).await?;
             output.result(moving::text(&done), &moving::document(&done))
         }
-        ClusterCommand::Drain { which, lasts, client } => {
-            let within = client.timeout;
-            let (cluster, node) = chosen(&which, client).await?;
-            let done = cluster.drain(node, within, lasts).await?;
-            let document = json!({ "node": done.node, "handed_over": done.handed_over });
-            output.result(format!("node {} is drained: it may be stopped", done.node), &document)
-        }
-        ClusterCommand::Undrain { which, client } => {
-            let (cluster, node) = chosen(&which, client).await?;
-            cluster.undrain(node).await?;
-            output.result(format!("node {node} may serve again"), &json!({ "node": node }))
-        }
+        ClusterCommand::Drain(args) => drain::drain(args, output).await,
+        ClusterCommand::Undrain { target, client } => drain::undrain(&target, client, output).await,
     }
-}
-
-/// A client, and the id of the node that is meant. The local one is asked itself: others may be unable to reach it.
-async fn chosen(which: &Which, mut client: ClientArgs) -> Result<(Client, u64), Failure> {
-    if let Some(node) = which.node {
-        return Ok((connect(&client).await?, node));
-    }
-    client.nodes.truncate(1);
-    let cluster = connect(&client).await?;
-    let node = cluster.status().await?.node;
-    Ok((cluster, node))
 }

@@ -70,10 +70,10 @@ pub(crate) struct ProveArgs {
 }
 
 impl ProveArgs {
-    /// `directory`: for the logs of workers.
-    fn options(&self, directory: &Path, seed: u64) -> TrialOptions {
+    /// Workers write their logs into `directory`; without one, their logs are discarded.
+    fn options(&self, directory: Option<&Path>, seed: u64) -> TrialOptions {
         TrialOptions {
-            workers: self.exactly_once.then(|| (directory.to_owned(), seed)),
+            workers: self.exactly_once.then(|| (directory.map(Path::to_owned), seed)),
             duration: self.duration,
             publishers: self.publishers,
             messages_per_second: self.rate,
@@ -102,7 +102,7 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     let mut cluster = Throwaway::start(3, args.dir.as_deref(), NODE_ARGUMENTS).await?;
     starting.finish_and_clear();
     let directory = cluster.directory().to_owned();
-    let options = args.options(&directory, seed);
+    let options = args.options(Some(&directory), seed);
     let trial = Trial::new(options, Reach::open(cluster.processes.addresses()), OsEntropy.next_u64(), output);
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
     let report = trial.run(Some(nemesis)).await;
@@ -117,10 +117,9 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
 
 async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     output.note(format!("auditing {} for {} s", args.nodes.join(", "), args.duration.as_secs()));
-    let place = std::env::temp_dir();
-    let directory = tempfile::Builder::new().prefix("quorate-prove-").tempdir_in(&place);
-    let directory = directory.map_err(|source| Failure::Directory { path: place, source })?;
-    let options = args.options(directory.path(), OsEntropy.next_u64());
+    // An audit needs no files. The container image has no writable temporary directory.
+    let directory = tempfile::Builder::new().prefix("quorate-prove-").tempdir().ok();
+    let options = args.options(directory.as_ref().map(tempfile::TempDir::path), OsEntropy.next_u64());
     let trial =
         Trial::new(options, Reach::new(args.nodes.clone(), &args.access)?, OsEntropy.next_u64(), output);
     let report = trial.run(None).await?;

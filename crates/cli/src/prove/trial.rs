@@ -47,8 +47,8 @@ pub(crate) struct TrialOptions {
     pub(crate) message_bytes: usize,
     /// Over how many shards topics are spread; with one they are in `default`.
     pub(crate) shards: Shards,
-    /// Where workers have their logs, and the seed by which they are killed; `None`: there are none.
-    pub(crate) workers: Option<(PathBuf, u64)>,
+    /// The directory for the workers' logs, if any, and the seed that decides when they are killed. `None`: no workers.
+    pub(crate) workers: Option<(Option<PathBuf>, u64)>,
 }
 
 /// A trial of a cluster that is there.
@@ -213,8 +213,13 @@ impl Trial {
     }
 
     fn start_workers(&self) -> Result<Option<Workers>, Failure> {
-        let start = |(directory, seed): &(PathBuf, u64)| {
-            Workers::start(directory, *seed, (&self.reach, &self.namespace), (&self.moving.0, &self.moving.1))
+        let start = |(directory, seed): &(Option<PathBuf>, u64)| {
+            Workers::start(
+                directory.as_deref(),
+                *seed,
+                (&self.reach, &self.namespace),
+                (&self.moving.0, &self.moving.1),
+            )
         };
         self.options.workers.as_ref().map(start).transpose()
     }

@@ -25,9 +25,9 @@ pub(super) struct Workers {
 }
 
 impl Workers {
-    /// Starts them; their logs go into the directory.
+    /// Starts the workers. They write their logs into `directory`; without one, their logs are discarded.
     pub(super) fn start(
-        directory: &Path,
+        directory: Option<&Path>,
         seed: u64,
         (reach, namespace): (&Reach, &str),
         (subscription, topic): (&str, &str),
@@ -46,7 +46,7 @@ impl Workers {
                 program: program.clone(),
                 arguments: arguments.map(str::to_owned).into_iter().chain(reach.arguments.clone()).collect(),
                 environment: Vec::new(),
-                log: directory.join(format!("worker-{number}.log")),
+                log: directory.map_or_else(|| "/dev/null".into(), |d| d.join(format!("worker-{number}.log"))),
             })
         };
         let mut workers =

@@ -10,6 +10,7 @@ use super::replicas::{Replicas, voters_of};
 use super::set_aside::AsideCleanup;
 use super::{Addresses, Node, StartError};
 use crate::auth::{Access, Passwords, View};
+use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::formation::{PeerList, find_cluster, foreign_peer};
 use crate::cluster::identity::{BootCounter, Identity};
 use crate::cluster::leader_clock::LeaderClock;
@@ -327,6 +328,7 @@ impl Startup {
             leader_clock: leader_clock.clone(),
             pressure: pressure.clone(),
             started: Instant::now(),
+            drain_wait: DrainWait::default(),
         });
         let inboxes = Inboxes::new(self.pages.metrics.data.clone());
         self.peers.serve(Serving {

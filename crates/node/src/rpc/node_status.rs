@@ -1,5 +1,6 @@
 //! The health and the statistics of this node.
 
+use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
@@ -31,6 +32,7 @@ pub(crate) struct Sources {
     pub(crate) leader_clock: LeaderClock,
     pub(crate) pressure: Pressure,
     pub(crate) started: Instant,
+    pub(crate) drain_wait: DrainWait,
 }
 
 impl NodeStatus {
@@ -50,6 +52,10 @@ impl NodeStatus {
 
     pub(crate) fn pressure(&self) -> &Pressure {
         &self.0.pressure
+    }
+
+    pub(crate) fn drain_wait(&self) -> &DrainWait {
+        &self.0.drain_wait
     }
 
     /// The replicas that run here.

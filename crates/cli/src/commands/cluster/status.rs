@@ -73,6 +73,7 @@ fn state(node: &v1::Node) -> &'static str {
         v1::Node { reachable: false, .. } => "UNREACHABLE",
         v1::Node { draining: true, .. } => "draining",
         v1::Node { leaving: true, .. } => "leaving",
+        v1::Node { unready, .. } if unready == quorate_node::WAITING_TO_DRAIN => "waiting to drain",
         v1::Node { unready, .. } if !unready.is_empty() => "not ready",
         _ => "up",
     }

@@ -19,6 +19,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(2);
 /// Time between two checks whether another node leads.
 const LEADERSHIP_EVERY: Duration = Duration::from_millis(20);
+/// A caller that received a retryable error counts as waiting for this long: twice the longest pause between its attempts.
+const RETRY_WITHIN: Duration = Duration::from_secs(4);
 /// A replica that lacks no more entries than this counts as caught up.
 const NEAR_ENTRIES: u64 = 1_000;
 
@@ -39,6 +41,15 @@ impl Drain {
     pub(crate) async fn start(&self, within: Duration, lasts: Duration) -> Result<u32, Refusal> {
         let deadline = Instant::now() + within;
         self.check_other_voters()?;
+        let wait = self.reporter.status.drain_wait();
+        wait.set(Some(deadline));
+        let done = self.drain(deadline, lasts).await;
+        let will_retry = done.as_ref().is_err_and(Refusal::is_retryable);
+        wait.set(will_retry.then(|| Instant::now() + RETRY_WITHIN));
+        done
+    }
+
+    async fn drain(&self, deadline: Instant, lasts: Duration) -> Result<u32, Refusal> {
         let begin = Op::BeginDrain { node: self.handover.me, lasts };
         self.gateway.call_of_node(GroupId::SYSTEM, begin, deadline).await?;
         probe::sometimes("a node took the drain slot");

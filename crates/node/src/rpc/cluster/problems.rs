@@ -1,5 +1,6 @@
-//! What is wrong with a cluster, in words, and what to do about it: a pure function of its status.
+//! Derives a cluster's problems, with advice for each, from its status.
 
+use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::leader_clock::SLOWER_BY;
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +72,7 @@ fn of_node(node: &Node) -> Vec<Problem> {
         let expected = node.draining || node.leaving;
         let severity = if expected { Severity::Notice } else { Severity::Warning };
         found.push(problem(severity, "NODE_DOWN", text, advice));
-    } else if !node.unready.is_empty() && !node.draining {
+    } else if !["", WAITING_TO_DRAIN].contains(&node.unready.as_str()) && !node.draining {
         let text = format!("node {id} does not serve: {}", node.unready);
         let advice = "wait, if it has just started; else look at its log";
         found.push(problem(Severity::Warning, "NODE_UNREADY", text, advice));

@@ -182,7 +182,7 @@ pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportRespon
         clock_ms: status.wall_clock().get(),
         replicas: replicas.collect(),
         machine_version: Machine::VERSION,
-        unready: status.unready().unwrap_or_default(),
+        unready: status.drain_wait().describe(status.unready()),
     }
 }
 

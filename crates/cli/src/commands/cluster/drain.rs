@@ -1,0 +1,148 @@
+//! `quorate cluster drain` and `quorate cluster undrain`
+
+use crate::args::ClientArgs;
+use crate::clients::connect;
+use crate::failure::Failure;
+use crate::output::Output;
+use clap::Args;
+use quorate_client::{Client, Refusal, v1};
+use quorate_node::WAITING_TO_DRAIN;
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time limit of the first attempt to connect. A certificate error is reported when the attempt ends.
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time between two checks whether the whole cluster is stopping.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Consecutive checks that must agree. A busy node that misses one check must not count as stopped.
+const CHECKS_TO_AGREE: u32 = 4;
+
+/// The node that a command is about.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+pub(super) struct Target {
+    /// The node's id.
+    node: Option<u64>,
+    /// The node at the first address of --nodes: by default the local one.
+    #[arg(long)]
+    local: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct DrainArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Time for the node to restart. Afterwards another node can be drained.
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
+    lasts: Duration,
+    /// Stop waiting if the whole cluster is being stopped.
+    ///
+    /// Succeeds without draining when every other node is down or is also waiting to be drained. Meant for hooks that run before a
+    /// node is stopped.
+    #[arg(long)]
+    unless_all_stop: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure> {
+    let deadline = Instant::now() + args.client.timeout;
+    let (cluster, node) = connect_to(&args.target, args.client).await?;
+    let within = deadline.saturating_duration_since(Instant::now()).max(FIRST_CONNECT_TIMEOUT);
+    tokio::select! {
+        biased;
+        drained = cluster.drain(node, within, args.lasts) => {
+            let drained = drained?;
+            let document = json!({ "node": drained.node, "drained": true, "handed_over": drained.handed_over });
+            output.result(format!("node {} is drained: it may be stopped", drained.node), &document)
+        }
+        () = wait_until_all_stop(&cluster, node), if args.unless_all_stop => {
+            let text = format!("all other nodes are down or stopping: node {node} may be stopped without draining");
+            output.result(text, &json!({ "node": node, "drained": false, "handed_over": 0 }))
+        }
+    }
+}
+
+pub(super) async fn undrain(target: &Target, client: ClientArgs, output: Output) -> Result<(), Failure> {
+    let (cluster, node) = connect_to(target, client).await?;
+    cluster.undrain(node).await?;
+    output.result(format!("node {node} may serve again"), &json!({ "node": node }))
+}
+
+/// Returns a client and the target's id. With `--local` only that node is called, because the others may be unable to reach it.
+async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, u64), Failure> {
+    if target.local {
+        client.nodes.truncate(1);
+    }
+    wait_until_reachable(&mut client).await?;
+    let cluster = connect(&client).await?;
+    let node = match target.node {
+        Some(node) => node,
+        None => cluster.status().await?.node,
+    };
+    Ok((cluster, node))
+}
+
+/// Connects in attempts of growing length, up to `--timeout`. A drain often has a timeout of many minutes, and retrying a
+/// certificate error for that long would only delay the stop and hide the reason.
+async fn wait_until_reachable(client: &mut ClientArgs) -> Result<(), Failure> {
+    let (timeout, started) = (client.timeout, Instant::now());
+    let mut attempt = FIRST_CONNECT_TIMEOUT;
+    let result = loop {
+        let left = timeout.saturating_sub(started.elapsed());
+        client.timeout = attempt.min(left);
+        match connect(client).await {
+            Err(Failure::TimedOut { last, .. }) if is_certificate_error(&last) => {
+                break Err(Failure::Certificate(last));
+            }
+            Err(Failure::TimedOut { .. }) if attempt < left => attempt *= 2,
+            Err(Failure::TimedOut { nodes, last, .. }) => {
+                break Err(Failure::TimedOut { after: timeout, nodes, last });
+            }
+            connected => break connected.map(drop),
+        }
+    };
+    client.timeout = timeout;
+    result
+}
+
+/// Whether either side rejected the other's certificate. The transport passes on only the text of a TLS error.
+fn is_certificate_error(refusal: &Refusal) -> bool {
+    ["invalid peer certificate", "received fatal alert"].iter().any(|text| refusal.message.contains(text))
+}
+
+async fn wait_until_all_stop(cluster: &Client, node: u64) {
+    let mut agreeing = 0;
+    while agreeing < CHECKS_TO_AGREE {
+        sleep(CHECK_INTERVAL).await;
+        let all_stop = cluster.status().await.is_ok_and(|status| others_stop(&status.nodes, node));
+        agreeing = if all_stop { agreeing + 1 } else { 0 };
+    }
+}
+
+/// Whether every node except `node` is down or waiting to be drained.
+fn others_stop(nodes: &[v1::Node], node: u64) -> bool {
+    let mut others = nodes.iter().filter(|other| other.id != node);
+    others.all(|other| !other.reachable || other.unready.starts_with(WAITING_TO_DRAIN))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_node_that_stays_keeps_the_drain_waiting() {
+        let node = |id, reachable, unready: &str| v1::Node {
+            id,
+            reachable,
+            unready: unready.to_owned(),
+            ..v1::Node::default()
+        };
+        let with_third = |third| others_stop(&[node(1, true, ""), node(2, false, ""), third], 1);
+        assert!(with_third(node(3, false, "")));
+        assert!(with_third(node(3, true, WAITING_TO_DRAIN)));
+        assert!(!with_third(node(3, true, "")));
+        assert!(!with_third(node(3, true, "this node is not a voter of group 1 yet")));
+    }
+}

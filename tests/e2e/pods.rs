@@ -1,0 +1,85 @@
+//! Commands as they run in a Kubernetes pod: the `preStop` hook, and an audit on a read-only file system.
+
+use crate::harness::{Authority, Cluster, quorate, run, run_within};
+use anyhow::{Result, ensure};
+use futures::future::join_all;
+use std::time::Duration;
+
+/// Far below the hook's own timeout of 10 minutes.
+const PROMPTLY: Duration = Duration::from_secs(30);
+const HOOK: [&str; 4] = ["cluster", "drain", "--local", "--unless-all-stop"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn hooks_do_not_wait_for_each_other_when_all_nodes_stop() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.topic("orders").await?;
+    let stops = cluster.nodes.iter_mut().map(|node| async move {
+        let address = node.address();
+        let ended =
+            run_within(PROMPTLY, &[&HOOK[..], &["--timeout=10m", "--nodes", &address]].concat()).await?;
+        ensure!(ended.code == Some(0), "the hook of node {} failed: {}", node.id, ended.stderr);
+        ensure!(node.terminate(PROMPTLY).await?.success(), "node {} did not stop cleanly", node.id);
+        anyhow::Ok(())
+    });
+    join_all(stops).await.into_iter().collect::<Result<()>>()?;
+    for node in &mut cluster.nodes {
+        node.start()?;
+    }
+    cluster.wait_ready().await?;
+    cluster.client(0)?.describe_topic("orders").await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn hook_protects_the_majority_while_another_node_stays() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let down = cluster.followers().await?[0];
+    cluster.nodes[down].kill().await?;
+    let address = cluster.nodes[(down + 1) % 3].address();
+    let ended = run(&[&HOOK[..], &["--timeout=10s", "--nodes", &address]].concat()).await?;
+    ensure!(ended.stderr.contains("QUORUM_AT_RISK"), "{}{}", ended.stdout, ended.stderr);
+    cluster.nodes[down].start()?;
+    cluster.wait_ready().await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_gives_up_at_once_on_a_certificate_error() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    let authority = Authority::new(cluster.directory()?, "ca")?;
+    let stranger = Authority::new(cluster.directory()?, "other-ca")?;
+    let files = authority.issue("node", 2090)?;
+    cluster.options = authority.trusted(None)?;
+    cluster.nodes[0].arguments = vec![
+        format!("--tls-client-cert={}", files.cert.display()),
+        format!("--tls-client-key={}", files.key.display()),
+    ];
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+    let (address, ca) = (cluster.nodes[0].address(), format!("--ca={}", stranger.ca.display()));
+    let ended =
+        run_within(PROMPTLY, &[&HOOK[..], &["--timeout=10m", "--nodes", &address, &ca]].concat()).await?;
+    ensure!(ended.code == Some(6) && ended.stderr.contains("a certificate was rejected"), "{}", ended.stderr);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn audit_needs_no_temporary_directory() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut audit = tokio::process::Command::new(quorate());
+    audit.args([
+        "prove",
+        "--exactly-once",
+        "--duration=2s",
+        "--rate=200",
+        "--nodes",
+        &cluster.nodes[0].address(),
+    ]);
+    audit.env_clear().env("TMPDIR", cluster.directory()?.join("missing")).kill_on_drop(true);
+    let ended = tokio::time::timeout(4 * PROMPTLY, audit.output()).await??;
+    ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+    cluster.finish().await
+}
