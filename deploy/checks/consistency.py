@@ -7,7 +7,7 @@ import ipaddress
 import re
 import tomllib
 
-# Made by who installs, not by the chart.
+# Created by the user or by a Helm hook, so not part of the release.
 EXTERNAL_SECRETS = {"quorate-admin"}
 # A node exits within so long of SIGTERM (crates/cli/src/commands/serve.rs).
 STOP_SECONDS = 10
@@ -49,6 +49,7 @@ class Objects:
         fields = {
             "metadata.name": f"{self.name}-{ordinal}",
             "metadata.namespace": self.namespace,
+            "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal),
             "metadata.labels['topology.kubernetes.io/zone']": zone,
         }
         found = {}
@@ -73,7 +74,12 @@ def selects(selector, labels):
 def selectors(o):
     labels = o.template["metadata"]["labels"]
     found = [("StatefulSet", o.set["spec"]["selector"]["matchLabels"])]
-    found += [(f"Service {s['metadata']['name']}", s["spec"]["selector"]) for s in o.of("Service")]
+    for service in o.of("Service"):
+        name, selector = service["metadata"]["name"], dict(service["spec"]["selector"])
+        # Kubernetes adds this label to each pod. A pod's own Service has the pod's name.
+        if selector.pop("statefulset.kubernetes.io/pod-name", name) != name:
+            yield f"Service {name} selects another pod"
+        found.append((f"Service {name}", selector))
     budgets = o.of("PodDisruptionBudget")
     found += [("PodDisruptionBudget", b["spec"]["selector"]["matchLabels"]) for b in budgets]
     policies = o.of("NetworkPolicy")
@@ -238,7 +244,8 @@ def peers(o):
         yield "the nodes above the first ones do not ask to be taken in"
     for ordinal in range(replicas):
         told = o.environment(ordinal)
-        for name, port in [("CLIENT", "client"), ("PEER", "peer")]:
+        exposed = any(s["spec"].get("type", "ClusterIP") != "ClusterIP" for s in o.of("Service"))
+        for name, port in [("PEER", "peer")] + ([] if exposed else [("CLIENT", "client")]):
             wanted = f"{pod_name(o, ordinal)}:{o.ports[port]}"
             if told[f"QUORATE_ADVERTISE_{name}"] != wanted:
                 yield f"pod {ordinal} tells others {told[f'QUORATE_ADVERTISE_{name}']}, not {wanted}"
@@ -266,6 +273,8 @@ def grace(o):
         yield f"the slot is given away after {lasts} s, while the pod may still stop for {given} s"
     if drain(o)[:4] != ["/quorate", "cluster", "drain", "--local"]:
         yield f"the preStop hook is {drain(o)}"
+    if "--unless-all-stop" not in drain(o):
+        yield "the pods would wait for each other when the release is deleted"
 
 
 PROBES = {"startupProbe": "/startupz", "readinessProbe": "/readyz", "livenessProbe": "/healthz"}

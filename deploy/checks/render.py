@@ -35,6 +35,8 @@ class Variant:
         return merge(values, self.values)
 
 
+# Files in a repository must not contain a password, so users of kustomize create the Secret themselves.
+OWN_PASSWORD = {"auth": {"generateAdminPassword": False}}
 BASE = Variant("base", values={"insecure": True}, about="Three nodes, without encryption and authentication.")
 OVERLAYS = [
     Variant("overlays/dev", ["values-dev.yaml"], about="Three small nodes, on one machine if need be."),
@@ -44,10 +46,11 @@ OVERLAYS = [
         {"insecure": True},
         "One node in each of three zones, without encryption and authentication.",
     ),
-    Variant("overlays/tls", ["values-tls.yaml"], about="Encrypted and authenticated; needs cert-manager."),
+    Variant("overlays/tls", ["values-tls.yaml"], OWN_PASSWORD, about="Encrypted and authenticated; needs cert-manager."),
     Variant(
         "overlays/three-zones-tls",
         ["values-three-zones.yaml", "values-tls.yaml"],
+        OWN_PASSWORD,
         about="One node in each of three zones, encrypted and authenticated; needs cert-manager.",
     ),
 ]

@@ -180,8 +180,9 @@ class Containers(unittest.TestCase):
 
 class Documents(unittest.TestCase):
     def test_commands_that_are_named_exist(self):
-        for document in [render.DEPLOY / "README.md", ROOT / "docs" / "alerts.md", render.CHART / "templates" / "NOTES.txt"]:
-            named = re.findall(r"(?:`| /)quorate\s([a-z-]+(?:\s[a-z-]+)?)", document.read_text())
+        chart = [render.CHART / "README.md", render.CHART / "templates" / "NOTES.txt"]
+        for document in [render.DEPLOY / "README.md", ROOT / "docs" / "alerts.md", *chart]:
+            named = re.findall(r"(?:`| /)quorate\s([a-z][a-z-]*(?:\s[a-z][a-z-]*)?)", document.read_text())
             self.assertTrue(named or document.name == "README.md", document)
             for command in sorted(set(named)):
                 with self.subTest(document.name, command=command):

@@ -1,4 +1,4 @@
-# Encrypted and authenticated. Needs cert-manager, and a Secret `quorate-admin` with the key `password`.
+# Encrypted and authenticated. Needs cert-manager, or certificates of your own: see README.md.
 insecure: false
 tls:
   enabled: true

@@ -1,87 +1,115 @@
-# Every value of the chart with its default. deploy/README.md says how to install; values.schema.json refuses typos.
+# Every value of the chart with its default. README.md explains how to install; values.schema.json rejects typos.
 
 image:
   repository: quorate
-  # The version of the chart's application when empty.
+  # Empty: the chart's appVersion.
   tag: ""
-  # sha256:…; wins over the tag. Pin it in production: a tag may come to mean another image between two pods.
+  # sha256:…; wins over the tag. Set it in production, because a tag can move between the starts of two pods.
   digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# How many nodes run. More than firstNodes: the further ones ask to be taken in (see "Scaling" in deploy/README.md).
+# The number of nodes. Nodes beyond firstNodes join the running cluster (see "Scaling" in README.md).
 replicas: 3
-# How many nodes form the cluster, which they do when all of them are up. It is fixed at the first installation.
+# The number of nodes that form the cluster; all of them must be up for that. Never change it after the first installation.
 firstNodes: 3
 
-# As this Kubernetes calls itself; the names that nodes tell each other end in it.
+# The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
-# Instead of the release's name.
+# The name of the pods and Services. Empty: the name of the release.
 nameOverride: ""
 
-# Sections and settings of the TOML file, beside those that the chart sets itself: `quorate serve --print-config` shows all.
+# Sections and settings of the TOML file, in addition to the chart's own. `quorate serve --print-config` lists all settings.
 config:
   log:
     filter: info,openraft=error,h2=warn
     format: json
 
-# Must be said where either encryption or authentication is off: everybody who reaches a port may do everything then.
+# Must be true if authentication is off. Anybody who can reach a port then has full access.
 insecure: false
 
-tls:
-  # Encryption for clients, and mutual TLS between nodes.
+# The Service that leads clients to any ready node.
+service:
+  # ClusterIP, or LoadBalancer or NodePort for clients outside Kubernetes.
+  type: ClusterIP
+  annotations: {}
+  # 0: Kubernetes chooses.
+  nodePort: 0
+  # The address ranges that may use a load balancer. Empty: all.
+  loadBalancerSourceRanges: []
+
+# One more Service for each pod, so that clients outside Kubernetes can reach a particular node. Needs advertisedAddress.
+podServices:
   enabled: false
-  # Clients may say by a certificate who they are (else by password or token): one of the authority of the clients' Secret.
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # {pod} and {index} are replaced, as in advertisedAddress.
+  annotations: {}
+  # The node port of pod 0; the other pods use the following ports. 0: Kubernetes chooses.
+  firstNodePort: 0
+  loadBalancerSourceRanges: []
+
+# The HOST:PORT to which a node refers clients. {pod} becomes the pod's name (quorate-0), {index} its number (0).
+# Empty: the pod's name in the headless Service, which resolves only inside Kubernetes.
+advertisedAddress: ""
+
+tls:
+  # TLS for clients, and mutual TLS between nodes.
+  enabled: false
+  # Clients authenticate with a certificate that is signed by the ca.crt in clientSecret.
   clientCertificates: false
-  # Secrets with tls.crt, tls.key and ca.crt. With certManager they are made, and renewed, under these names.
+  # Secrets with tls.crt, tls.key and ca.crt. With certManager they are created and renewed under these names.
   clientSecret: quorate-client-tls
   peerSecret: quorate-peer-tls
   certManager:
     # Needs cert-manager in the cluster.
     enabled: true
-    # Who signs the clients' port, e.g. {kind: ClusterIssuer, name: company}. Empty: the authority that is made for the nodes.
+    # The issuer for the client port, e.g. {kind: ClusterIssuer, name: company}. Empty: the chart's own authority.
     clientIssuer: {}
-    # Further names by which clients reach the client service.
+    # More DNS names or IP addresses that clients connect to. The hosts of advertisedAddress are added automatically.
     clientNames: []
     duration: 2160h
     renewBefore: 720h
 
 auth:
-  # Users, passwords and tokens.
+  # Users, passwords and tokens. Needs tls.enabled.
   enabled: false
-  # A Secret with the key `password`: the first password of the user `admin`, and what the preStop hook calls with.
+  # A Secret with the key `password`: the first password of the user `admin`. The preStop hook logs in with it.
   adminSecret: quorate-admin
-  # A ConfigMap with the key `jwks.json`: whose tokens are believed. Empty: none.
+  # Create that Secret with a random password if it does not exist. Set to false for tools that run `helm template`, such as
+  # Argo CD: they cannot see that the Secret exists, and would replace the password.
+  generateAdminPassword: true
+  # A ConfigMap with the key `jwks.json`: the public keys that tokens are checked against. Empty: no tokens.
   jwksConfigMap: ""
   jwtIssuer: ""
   jwtAudience: ""
 
 drain:
-  # How long a pod that has to go waits until the others have a majority without it. While it waits it goes on to serve, so
-  # this is the time that an operator has to bring a broken node back before a rollout takes the next one.
+  # How long a terminating pod waits until the others have a majority without it. The pod keeps running while it waits, so this
+  # is the time that you have to repair a broken node during a rollout. Pods do not wait when all of them are terminating.
   timeoutSeconds: 600
-  # From the end of the drain to the kill. A node stops within 10 s of SIGTERM.
+  # The time from the end of the drain to SIGKILL. A node stops within 10 s of SIGTERM.
   stopSeconds: 30
 
 probes:
-  # Recovery of what is on the disk may take so long: a full log of a hundred gigabytes is read in minutes.
+  # The time that a node may take to read its disk. A log of a hundred gigabytes takes minutes.
   startupSeconds: 900
-  # Ready for so long before the next pod is replaced.
+  # How long a pod must be ready before a rollout replaces the next one.
   minReadySeconds: 10
 
-# Requests are the limits: a broker that is squeezed in the middle of an fsync stalls everybody.
+# Requests equal limits, because a throttled node delays every confirm.
 resources:
   requests: { cpu: "2", memory: 2Gi }
   limits: { cpu: "2", memory: 2Gi }
 
 storage:
   size: 20Gi
-  # Empty: the cluster's default. Choose one whose fsync is honest and fast: it is the latency of every confirm.
+  # Empty: the cluster's default. Choose a class with a fast and reliable fsync, because every confirm waits for one.
   className: ""
 
-# Two nodes on one machine are one machine to lose.
+# required: one node per machine. preferred: nodes may share a machine, whose loss can then stop the cluster.
 antiAffinity: required
-# Two nodes in one zone: ScheduleAnyway spreads where it can, DoNotSchedule always (three zones at least then).
+# ScheduleAnyway spreads the nodes over zones where possible. DoNotSchedule always does, and needs at least three zones.
 zoneSpread: ScheduleAnyway
 
 nodeSelector: {}
@@ -91,14 +119,17 @@ podAnnotations: {}
 
 networkPolicy:
   enabled: true
-  # Who may reach the clients' port.
+  # The pods that may connect to the client port.
   clients:
     - namespaceSelector: {}
       podSelector: { matchLabels: { quorate-client: "true" } }
-  # Who may reach the HTTP port (metrics). The kubelet's probes need no rule.
+  # The address ranges that may connect to the client port if a Service is a LoadBalancer or a NodePort. Such Services often
+  # replace the client's address with that of a machine, so prefer loadBalancerSourceRanges to narrow this down.
+  externalClients: [0.0.0.0/0, "::/0"]
+  # The pods that may connect to the HTTP port (metrics). The kubelet's probes need no rule.
   admin:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
-  # Whom nodes may reach beside each other and DNS, e.g. an OTLP collector.
+  # Egress rules in addition to other nodes and DNS, e.g. for an OTLP collector.
   egress: []
 
 monitoring:

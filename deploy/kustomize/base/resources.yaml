@@ -335,6 +335,7 @@ spec:
                   - cluster
                   - drain
                   - --local
+                  - --unless-all-stop
                   - --timeout=600s
                   - --lasts=1530s
           resources:

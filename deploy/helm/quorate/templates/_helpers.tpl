@@ -19,14 +19,14 @@ labels:
   {{- include "quorate.labels" . | nindent 2 }}
 {{- end -}}
 
-{{/* By its digest where there is one: that cannot come to mean something else. */}}
+{{/* The digest wins over the tag, because a tag can be moved to another image. */}}
 {{- define "quorate.image" -}}
 {{- with .Values.image -}}
 {{- if .digest -}}{{ .repository }}@{{ .digest }}{{- else -}}{{ .repository }}:{{ .tag | default $.Chart.AppVersion }}{{- end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Where pods of the headless service are found. The namespace is known to the pod, so that kustomize may change it. */}}
+{{/* The DNS domain of the pods. Each pod fills in its namespace, so that kustomize can change the namespace. */}}
 {{- define "quorate.peerDomain" -}}
 {{ include "quorate.name" . }}-peers.$(POD_NAMESPACE).svc.{{ .Values.clusterDomain }}
 {{- end -}}
@@ -41,7 +41,44 @@ labels:
 {{- join "," $peers -}}
 {{- end -}}
 
-{{/* A JSON value is a TOML value, of what settings are made of. */}}
+{{/* The address that a pod advertises to clients. Kubernetes replaces the variables in each pod. */}}
+{{- define "quorate.advertisedAddress" -}}
+{{- $internal := printf "{pod}.%s:7411" (include "quorate.peerDomain" .) -}}
+{{- .Values.advertisedAddress | default $internal | replace "{pod}" "$(QUORATE_POD)" | replace "{index}" "$(POD_INDEX)" -}}
+{{- end -}}
+
+{{/* Additional names for the certificate of the client port, as JSON: clientNames and the advertised host of every pod. */}}
+{{- define "quorate.externalNames" -}}
+{{- $hosts := .Values.tls.certManager.clientNames -}}
+{{- with regexReplaceAll ":[^:]*$" .Values.advertisedAddress "" -}}
+{{- $host := . -}}
+{{- range $index := until (int $.Values.replicas) -}}
+{{- $pod := printf "%s-%d" (include "quorate.name" $) $index -}}
+{{- $hosts = append $hosts ($host | replace "{pod}" $pod | replace "{index}" (toString $index)) -}}
+{{- end -}}
+{{- end -}}
+{{- $dns := list -}}
+{{- $ips := list -}}
+{{- range uniq $hosts -}}
+{{- if regexMatch "^[0-9.]+$|:" . -}}{{- $ips = append $ips (trimAll "[]" .) -}}{{- else -}}{{- $dns = append $dns . -}}{{- end -}}
+{{- end -}}
+{{- toJson (dict "dns" $dns "ips" $ips) -}}
+{{- end -}}
+
+{{/* Takes .Values.service or .Values.podServices. */}}
+{{- define "quorate.serviceType" -}}
+type: {{ .type }}
+{{- if and (eq .type "LoadBalancer") .loadBalancerSourceRanges }}
+loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
+{{- end }}
+{{- end -}}
+
+{{/* Not empty if a Service accepts clients from outside the Kubernetes cluster. */}}
+{{- define "quorate.exposed" -}}
+{{- if or (ne .Values.service.type "ClusterIP") .Values.podServices.enabled }}true{{ end -}}
+{{- end -}}
+
+{{/* Settings are strings, numbers, booleans and lists, which are written the same way in JSON and in TOML. */}}
 {{- define "quorate.settings" -}}
 {{- range $name, $value := . }}{{ if not (kindIs "map" $value) }}{{ $name }} = {{ toJson $value }}
 {{ end }}{{ end -}}
@@ -66,10 +103,25 @@ labels:
 {{- if lt (int .Values.replicas) $first -}}
 {{- fail (printf "replicas (%d) is less than firstNodes (%d): the cluster forms when all of its first nodes are up" (int .Values.replicas) $first) -}}
 {{- end -}}
-{{- if and .Values.tls.clientCertificates (not (and .Values.tls.enabled .Values.auth.enabled)) -}}
-{{- fail "tls.clientCertificates says who clients are: it needs tls.enabled and auth.enabled" -}}
+{{- if and .Values.auth.enabled (not .Values.tls.enabled) -}}
+{{- fail "auth.enabled needs tls.enabled: without mutual TLS between the nodes, anybody could bypass authentication through the peer port, and the nodes refuse to start. Use values-tls.yaml" -}}
 {{- end -}}
-{{- if and (not .Values.insecure) (not (and .Values.tls.enabled .Values.auth.enabled)) -}}
-{{- fail "neither encrypted nor authenticated: use values-tls.yaml, or say insecure=true in a network that only trusted programs reach" -}}
+{{- if and .Values.tls.clientCertificates (not .Values.auth.enabled) -}}
+{{- fail "tls.clientCertificates authenticates clients, so it needs tls.enabled and auth.enabled" -}}
+{{- end -}}
+{{- if not (or .Values.insecure .Values.auth.enabled) -}}
+{{- fail "authentication is off: use values-tls.yaml, or set insecure=true if only trusted programs can reach the cluster" -}}
+{{- end -}}
+{{- if and .Values.service.nodePort (eq .Values.service.type "ClusterIP") -}}
+{{- fail "service.nodePort needs service.type NodePort or LoadBalancer" -}}
+{{- end -}}
+{{- if and .Values.podServices.enabled (not (regexMatch "[{](pod|index)[}]" .Values.advertisedAddress)) -}}
+{{- fail "podServices.enabled needs an advertisedAddress that contains {pod} or {index}, such as {pod}.example.com:7411" -}}
+{{- end -}}
+{{- if and (contains "{index}" .Values.advertisedAddress) (semverCompare "<1.28.0-0" .Capabilities.KubeVersion.Version) -}}
+{{- fail "{index} in advertisedAddress needs Kubernetes 1.28 or newer: use {pod}" -}}
+{{- end -}}
+{{- if and (regexMatch ":[0-9]*[{]index[}]$" .Values.advertisedAddress) (gt (int .Values.replicas) 10) -}}
+{{- fail "{index} as the last digit of a port works for at most 10 replicas: use {pod} in the host name" -}}
 {{- end -}}
 {{- end -}}

@@ -14,10 +14,10 @@
   value: /etc/quorate-tls/peer/tls.key
 - name: QUORATE_TLS_PEER_CA
   value: /etc/quorate-tls/peer/ca.crt
-# The authority signs for clients, too: a node is who bears the name of one.
+# The same authority signs clients' certificates, so only certificates with this name count as nodes.
 - name: QUORATE_TLS_PEER_NAMES
   value: "*.{{ include "quorate.peerDomain" $ }}"
-# What commands in this container go by: the preStop hook, and `kubectl exec`.
+# For commands in this container: the preStop hook and `kubectl exec`.
 - name: QUORATE_CA
   value: /etc/quorate-tls/client/ca.crt
 {{ end }}{{ end -}}
@@ -41,13 +41,14 @@
 {{ end }}{{ end -}}
 {{- end -}}
 
-{{/* The preStop hook: the image has no shell, so the command is all of it. */}}
+{{/* The preStop hook: a single command, because the image has no shell. */}}
 {{- define "quorate.drain" -}}
 - /quorate
 - cluster
 - drain
 - --local
+- --unless-all-stop
 - --timeout={{ .Values.drain.timeoutSeconds }}s
-{{/* From its beginning: the drain, the stop, and the start of the pod that comes after. */}}
+{{/* Long enough for the drain, the stop and the start of the next pod. */}}
 {{- printf "- --lasts=%ds" (add .Values.drain.timeoutSeconds .Values.drain.stopSeconds .Values.probes.startupSeconds) }}
 {{- end -}}

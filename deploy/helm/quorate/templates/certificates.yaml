@@ -1,8 +1,9 @@
 {{- if and .Values.tls.enabled .Values.tls.certManager.enabled }}
 {{- $name := include "quorate.name" . }}
 {{- $peers := printf "%s-peers.%s.svc.%s" $name .Release.Namespace .Values.clusterDomain }}
+{{- $external := include "quorate.externalNames" . | fromJson }}
 {{- with .Values.tls.certManager }}
-# An authority of this cluster alone: who has a certificate of it with the name of a node is one.
+# An authority for this cluster only. Any certificate that it signs for a node's name counts as a node.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -62,12 +63,12 @@ spec:
     - {{ $name }}.{{ $.Release.Namespace }}
     - {{ $name }}.{{ $.Release.Namespace }}.svc
     - {{ $name }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
-    {{- range .clientNames }}
+    {{- range $external.dns }}
     - {{ . | quote }}
     {{- end }}
     - localhost
   # The preStop hook calls its own pod.
-  ipAddresses: [127.0.0.1]
+  ipAddresses: {{ prepend $external.ips "127.0.0.1" | uniq | toJson }}
   usages: [digital signature, server auth]
   duration: {{ .duration }}
   renewBefore: {{ .renewBefore }}

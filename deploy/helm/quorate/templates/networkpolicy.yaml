@@ -13,11 +13,15 @@ spec:
   ingress:
     - from:
         {{- toYaml .clients | nindent 8 }}
+        {{- if include "quorate.exposed" $ }}
+        {{- range .externalClients }}
+        - ipBlock: { cidr: {{ . | quote }} }
+        {{- end }}
+        {{- end }}
       ports:
         - { protocol: TCP, port: client }
 ---
-# Nodes reach each other on both ports (a node without a replica passes its clients on), and nobody else does on the
-# peers' port. What a node may reach is named here, too: its like, and DNS.
+# Nodes reach each other on both ports, and only nodes reach the peer port. A node may connect only to other nodes and to DNS.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,4 @@
-# For the nodes among themselves, and for who scrapes: pods are found while they are not ready, or they would never be.
+# For the nodes and for monitoring. It lists pods that are not ready, because nodes must find each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -22,14 +22,50 @@ metadata:
   name: {{ include "quorate.name" . }}
   {{- include "quorate.metadata" . | nindent 2 }}
     app.kubernetes.io/component: client
+  {{- with .Values.service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
-  type: ClusterIP
+  {{- include "quorate.serviceType" .Values.service | nindent 2 }}
   selector:
     {{- include "quorate.selector" . | nindent 4 }}
   ports:
     - name: client
       port: 7411
       targetPort: client
+      {{- with .Values.service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
       {{- if not .Values.tls.enabled }}
       appProtocol: kubernetes.io/h2c
       {{- end }}
+{{- if .Values.podServices.enabled }}
+{{- range $index := until (int .Values.replicas) }}
+{{- $pod := printf "%s-%d" (include "quorate.name" $) $index }}
+---
+# For clients that connect to one particular node.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $pod }}
+  {{- include "quorate.metadata" $ | nindent 2 }}
+    app.kubernetes.io/component: pod
+  {{- with $.Values.podServices.annotations }}
+  annotations:
+    {{- toYaml . | replace "{pod}" $pod | replace "{index}" (toString $index) | nindent 4 }}
+  {{- end }}
+spec:
+  {{- include "quorate.serviceType" $.Values.podServices | nindent 2 }}
+  selector:
+    {{- include "quorate.selector" $ | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ $pod }}
+  ports:
+    - name: client
+      port: 7411
+      targetPort: client
+      {{- with $.Values.podServices.firstNodePort }}
+      nodePort: {{ add . $index }}
+      {{- end }}
+{{- end }}
+{{- end }}

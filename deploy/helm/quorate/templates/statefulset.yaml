@@ -6,15 +6,15 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "quorate.name" . }}-peers
-  # The cluster forms when its first nodes are up at the same time, and comes back from a power cut only so. The price is
-  # that a rollout goes on while a pod is down; the preStop hook is what holds it then.
+  # The nodes must run at the same time to form the cluster or to recover from a power cut. With this policy a rollout
+  # continues while a pod is down, so the preStop hook has to hold it back.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
     rollingUpdate: { partition: 0 }
   minReadySeconds: {{ .Values.probes.minReadySeconds }}
   revisionHistoryLimit: 5
-  # What is on a volume is never Kubernetes' to delete.
+  # Kubernetes never deletes a volume.
   persistentVolumeClaimRetentionPolicy: { whenDeleted: Retain, whenScaled: Retain }
   selector:
     matchLabels:
@@ -97,11 +97,15 @@ spec:
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - name: QUORATE_PEERS
               value: {{ include "quorate.peers" . | quote }}
-            # Means nothing to the nodes of this list; those above it ask to be taken in.
+            # Pods that are not in QUORATE_PEERS join the cluster. The others ignore this setting.
             - name: QUORATE_JOIN
               value: "true"
+            {{- if contains "{index}" .Values.advertisedAddress }}
+            - name: POD_INDEX
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
+            {{- end }}
             - name: QUORATE_ADVERTISE_CLIENT
-              value: $(QUORATE_POD).{{ include "quorate.peerDomain" . }}:7411
+              value: {{ include "quorate.advertisedAddress" . | quote }}
             - name: QUORATE_ADVERTISE_PEER
               value: $(QUORATE_POD).{{ include "quorate.peerDomain" . }}:7421
             {{- if .Values.insecure }}
@@ -113,7 +117,7 @@ spec:
             - { name: client, containerPort: 7411, protocol: TCP }
             - { name: peer, containerPort: 7421, protocol: TCP }
             - { name: http, containerPort: 7431, protocol: TCP }
-          # What is on the disk has been read. It waits for nobody else.
+          # The node has read its disk. Does not depend on other nodes.
           startupProbe:
             httpGet: { path: /startupz, port: http }
             periodSeconds: 5
@@ -125,7 +129,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
-          # The process answers. Never about a majority: to restart a node that waits for the others helps nobody.
+          # The process answers. Does not depend on a majority, because a restart would not bring one back.
           livenessProbe:
             httpGet: { path: /healthz, port: http }
             periodSeconds: 10
@@ -160,7 +164,7 @@ spec:
         - name: config
           configMap: { name: {{ include "quorate.name" . }} }
         {{- if .Values.tls.enabled }}
-        # Whole volumes, not single files of them: only so does a renewed certificate come to a running pod.
+        # Mounted without subPath, so that a running pod sees a renewed certificate.
         - name: client-tls
           secret: { secretName: {{ .Values.tls.clientSecret }}, defaultMode: 0440 }
         - name: peer-tls

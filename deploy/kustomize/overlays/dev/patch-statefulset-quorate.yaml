@@ -18,10 +18,10 @@
             app.kubernetes.io/name: quorate
             app.kubernetes.io/instance: quorate
 - op: replace
-  path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/4
+  path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/5
   value: --timeout=30s
 - op: replace
-  path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/5
+  path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/6
   value: --lasts=960s
 - op: replace
   path: /spec/template/spec/containers/0/resources/limits/cpu

@@ -1,0 +1,84 @@
+"""External access, the generated password, and the examples in the chart's README."""
+
+import base64
+import re
+import unittest
+
+import consistency
+import render
+import yaml
+from test_manifests import VERSIONS, rendered, schema_problem
+from test_settings import of_image, understood
+
+README = (render.CHART / "README.md").read_text()
+EXAMPLES = [yaml.safe_load(text) for text in re.findall(r"```yaml\n(.*?)```", README, re.DOTALL)]
+
+
+def secure(**values):
+    return consistency.Objects(rendered("overlays/tls", **values).values())
+
+
+class ExternalClients(unittest.TestCase):
+    def test_examples_advertise_addresses_that_are_exposed_and_certified(self):
+        advertised = []
+        for example in EXAMPLES:
+            o = secure(**example)
+            self.assertEqual(consistency.problems(o.all), [])
+            self.assertEqual([schema_problem(item, VERSIONS[-1]) for item in o.all], [None] * len(o.all))
+            [rule] = o.named("NetworkPolicy", "quorate-clients")["spec"]["ingress"]
+            self.assertIn({"ipBlock": {"cidr": "0.0.0.0/0"}}, rule["from"])
+
+            config = o.named("ConfigMap", "quorate")["data"]["quorate.toml"]
+            address = understood(of_image() | o.environment(2), config)[2]["advertise"]["client"]
+            host, _, port = address.rpartition(":")
+            service = (o.named("Service", "quorate-2") or o.named("Service", "quorate"))["spec"]
+            self.assertEqual(service["ports"][0].get("nodePort", service["ports"][0]["port"]), int(port))
+            self.assertTrue(consistency.covers(o.named("Certificate", "quorate-client")["spec"], host), host)
+            advertised.append((service["type"], address))
+        expected = [
+            ("LoadBalancer", "quorate.example.com:7411"),
+            ("LoadBalancer", "quorate-2.example.com:7411"),
+            ("NodePort", "192.0.2.10:30742"),
+        ]
+        self.assertEqual(advertised, expected)
+
+    def test_nothing_is_exposed_by_default(self):
+        o = secure()
+        self.assertEqual({s["spec"].get("type", "ClusterIP") for s in o.of("Service")}, {"ClusterIP"})
+        self.assertNotIn("ipBlock", str(o.of("NetworkPolicy")))
+
+    def test_pod_services_need_an_address_for_each_pod(self):
+        with self.assertRaisesRegex(Exception, "needs an advertisedAddress"):
+            secure(podServices={"enabled": True}, advertisedAddress="example.com:7411")
+
+
+class Security(unittest.TestCase):
+    def test_authentication_without_tls_is_refused(self):
+        with self.assertRaisesRegex(Exception, "auth.enabled needs tls.enabled"):
+            rendered("base", insecure=True, auth={"enabled": True})
+
+    def test_password_is_generated_by_default_and_outlives_the_release(self):
+        def secret():
+            values = yaml.safe_load((render.CHART / "values-tls.yaml").read_text())
+            return consistency.Objects(render.helm(values).values()).named("Secret", "quorate-admin")
+
+        first, second = secret(), secret()
+        self.assertEqual(len(base64.b64decode(first["data"]["password"])), 32)
+        self.assertNotEqual(first["data"], second["data"])
+        self.assertIn("pre-install", first["metadata"]["annotations"]["helm.sh/hook"])
+
+    def test_kustomize_contains_no_password(self):
+        self.assertEqual([name for name, text in render.files().items() if "kind: Secret" in text], [])
+
+    def test_readme_lists_every_name_of_the_certificates(self):
+        o = secure()
+        for name in ["quorate-peer", "quorate-client"]:
+            spec = o.named("Certificate", name)["spec"]
+            for kind, hosts in [("DNS", spec["dnsNames"]), ("IP", spec.get("ipAddresses", []))]:
+                for host in hosts:
+                    self.assertRegex(README, rf"\n\|.*`{re.escape(host)}`", "missing from the table")
+                    self.assertRegex(README, rf"{kind}:{re.escape(host)}[,'\"]", "missing from the commands")
+
+
+if __name__ == "__main__":
+    unittest.main()
