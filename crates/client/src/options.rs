@@ -184,6 +184,7 @@ pub struct ConsumerOptions {
     ///
     /// Above the limit, deliveries pause until the application has taken half of it. Messages that are already on their way still
     /// arrive, which adds up to about 12 MiB for each shard. A message that is larger than the limit is delivered like any other.
+    /// Network buffers and the allocator add overhead: with the default and messages of 1 MB, a process uses about 150 MB.
     pub prefetch_bytes: usize,
     /// Consumers with a higher priority are served first. In a shared subscription, messages go to the consumers of the highest
     /// priority that have credit. In a failover subscription, the consumer with the highest priority is active. Default 0.
