@@ -3,16 +3,18 @@
 use crate::access::{CLERK, expect, nothing_more, start};
 use crate::harness::{Authority, Cluster, DEFAULT_GROUP, PATIENCE, get, run, until};
 use anyhow::{Context, Result, ensure};
-use futures::future::join_all;
+use futures::future::try_join_all;
 use quorate_client::v1::admin_client::AdminClient;
 use quorate_client::v1::cluster_client::ClusterClient;
 use quorate_client::v1::reader_client::ReaderClient;
 use quorate_client::v1::requests_client::RequestsClient;
 use quorate_client::v1::{self, backup_client::BackupClient};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions, Reason};
-use tokio::io::AsyncWriteExt;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Streaming};
@@ -45,14 +47,20 @@ async fn connection_without_credentials_holds_at_most_64_kib() -> Result<()> {
     let attackers = (0..CONNECTIONS).map(async |_| {
         let mut socket = TcpStream::connect(("127.0.0.1", node.ports.client)).await?;
         // The node may close the connection at any byte.
-        drop(timeout(PATIENCE, socket.write_all(&attack)).await);
-        anyhow::Ok(socket)
+        drop(socket.write_all(&attack).await);
+        drop(socket.read_to_end(&mut Vec::new()).await);
+        anyhow::Ok(())
     });
-    let held = join_all(attackers).await.into_iter().collect::<Result<Vec<_>>>()?;
-    cluster.client(0)?.status().await?;
-    let grown = node.resident_bytes()?.saturating_sub(before);
-    ensure!(grown < CONNECTIONS * (64 << 10), "{CONNECTIONS} connections took {grown} bytes");
-    drop(held);
+    let mut all_closed = pin!(timeout(PATIENCE, try_join_all(attackers)));
+    let mut samples = interval(Duration::from_millis(20));
+    loop {
+        let grown = node.resident_bytes()?.saturating_sub(before);
+        ensure!(grown < CONNECTIONS * (64 << 10), "{CONNECTIONS} connections took {grown} bytes");
+        tokio::select! {
+            closed = &mut all_closed => break closed.context("the node keeps the connections")??,
+            _ = samples.tick() => {}
+        }
+    }
     cluster.finish().await
 }
 

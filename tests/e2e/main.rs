@@ -25,6 +25,8 @@ mod letters;
 mod members;
 mod namespaces;
 mod operations;
+mod pods;
+mod prefetch;
 mod quorum;
 mod quotas;
 mod refusals;

@@ -287,7 +287,7 @@ mod tests {
         assert!(append(None, entries.collect(), None).await.unwrap().is_success());
 
         let last_membership = StoredMembership::new(Some(id(0)), members);
-        let meta = SnapshotMeta { last_log_id: Some(id(1)), last_membership, ..SnapshotMeta::default() };
+        let meta = SnapshotMeta { last_log_id: Some(id(1)), last_membership };
         let receiver = Receiver::Running { raft: group.raft().clone(), replica: Arc::clone(group.replica()) };
         receiver.install(vote, meta, Vec::new(), Vec::new()).await.unwrap();
 
