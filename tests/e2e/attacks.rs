@@ -57,7 +57,10 @@ async fn connection_without_credentials_holds_at_most_64_kib() -> Result<()> {
         let grown = node.resident_bytes()?.saturating_sub(before);
         ensure!(grown < CONNECTIONS * (64 << 10), "{CONNECTIONS} connections took {grown} bytes");
         tokio::select! {
-            closed = &mut all_closed => break closed.context("the node keeps the connections")??,
+            closed = &mut all_closed => {
+                closed.context("the node keeps the connections")??;
+                break;
+            }
             _ = samples.tick() => {}
         }
     }
