@@ -31,11 +31,6 @@
 // A caller must be able to name every type that it receives or passes.
 #![deny(unnameable_types)]
 
-/// Compiles the programs in the README as documentation tests.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
-
 mod admin;
 mod backoff;
 mod backup;
@@ -60,6 +55,8 @@ mod publisher;
 mod pulse;
 mod quotas;
 mod reader;
+#[cfg(doctest)]
+mod readme;
 mod requester;
 mod routing;
 mod settings;
