@@ -38,19 +38,23 @@ fn unfinished_health_checks() -> Vec<u8> {
     bytes
 }
 
+/// Sends [`unfinished_health_checks`] and waits until the node closes the connection.
+async fn attack(port: u16) -> Result<()> {
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).await?;
+    // The node may close the connection at any byte.
+    drop(socket.write_all(&unfinished_health_checks()).await);
+    drop(socket.read_to_end(&mut Vec::new()).await);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_without_credentials_holds_at_most_64_kib() -> Result<()> {
     const CONNECTIONS: u64 = 200;
     let cluster = start(1, nothing_more).await?;
-    let (node, attack) = (&cluster.nodes[0], unfinished_health_checks());
+    let node = &cluster.nodes[0];
     let before = node.resident_bytes()?;
-    let attackers = (0..CONNECTIONS).map(async |_| {
-        let mut socket = TcpStream::connect(("127.0.0.1", node.ports.client)).await?;
-        // The node may close the connection at any byte.
-        drop(socket.write_all(&attack).await);
-        drop(socket.read_to_end(&mut Vec::new()).await);
-        anyhow::Ok(())
-    });
+    let port = node.ports.client;
+    let attackers = (0..CONNECTIONS).map(move |_| attack(port));
     let mut all_closed = pin!(timeout(PATIENCE, try_join_all(attackers)));
     let mut samples = interval(Duration::from_millis(20));
     loop {
