@@ -157,6 +157,11 @@ fn go(world: &mut World<'_>) {
 fn lose_leader_without_names(world: &mut World<'_>) {
     let Some(leader) = world.shard_leader() else { return };
     trace::line(format_args!("no name resolves, and {} dies", world.cluster.node(leader).host));
+    // A storage failure that is still pending would restart a second node, which then has no remembered addresses.
+    for node in &world.cluster.nodes {
+        node.disk.fail_sync_after(u64::MAX);
+        node.store.fail_apply_after(u64::MAX);
+    }
     net::set_names_resolve(false);
     world.cluster.node(leader).kill(&mut world.sim);
     within(world, FOLLOW_WITHIN, "a leader is not replaced while no name resolves", without_leader);
