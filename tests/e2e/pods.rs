@@ -1,6 +1,6 @@
 //! Commands as they run in a Kubernetes pod: the `preStop` hook, and an audit on a read-only file system.
 
-use crate::harness::{Authority, Cluster, quorate, run, run_within};
+use crate::harness::{Authority, Cluster, quorate, run, run_within, until};
 use anyhow::{Result, ensure};
 use futures::future::join_all;
 use std::time::Duration;
@@ -81,5 +81,26 @@ async fn audit_needs_no_temporary_directory() -> Result<()> {
     audit.env_clear().env("TMPDIR", cluster.directory()?.join("missing")).kill_on_drop(true);
     let ended = tokio::time::timeout(4 * PROMPTLY, audit.output()).await??;
     ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn node_whose_drain_command_was_killed_does_not_count_as_stopping() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.nodes[2].kill().await?;
+    let client = cluster.client_of(0)?;
+    let is_waiting = async |expected| {
+        let nodes = client.status().await?.nodes;
+        let waits = nodes.iter().any(|node| node.unready.starts_with(quorate_node::WAITING_TO_DRAIN));
+        ensure!(waits == expected, "{nodes:?}");
+        Ok(())
+    };
+    let ten_minutes = Duration::from_secs(600);
+    tokio::select! {
+        drained = client.drain(1, ten_minutes, ten_minutes) => anyhow::bail!("the drain did not wait: {drained:?}"),
+        waiting = until("the drain to wait", async || is_waiting(true).await) => waiting?,
+    }
+    until("the drain to end", async || is_waiting(false).await).await?;
     cluster.finish().await
 }

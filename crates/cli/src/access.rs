@@ -65,7 +65,7 @@ pub(crate) struct AccessArgs {
     pub(crate) token_file: Option<PathBuf>,
     /// Allow sending passwords and tokens to other machines without TLS.
     #[arg(id = "access.insecure", long = "insecure", env = "QUORATE_INSECURE")]
-    #[arg(help_heading = COMMON_OPTIONS)]
+    #[arg(help_heading = COMMON_OPTIONS, value_parser = clap::builder::BoolishValueParser::new())]
     pub(crate) insecure: bool,
 }
 

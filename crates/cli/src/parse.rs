@@ -88,10 +88,21 @@ fn profile_name(typed: &ArgMatches) -> Option<&String> {
 fn profile_options(name: &str, typed: &ArgMatches, output: Output) -> Result<Vec<OsString>, Failure> {
     let profiles = Profiles::load()?;
     let profile = profiles.get(name)?;
+    if !is_typed(typed, PROFILE) && has_other_nodes(profile, typed) {
+        return Err(Failure::Usage(format!(
+            "--nodes names an address that is not in the profile `{name}`, which QUORATE_PROFILE selects: type `--profile {name}` to send its credentials there, or unset QUORATE_PROFILE"
+        )));
+    }
     for path in profile.exposed_secrets().map(|path| path.display()) {
         output.note(format!("warning: all users of this machine can read {path}; run `chmod 600 {path}`"));
     }
     Ok(missing_options(profile, typed))
+}
+
+/// Whether a typed `--nodes` names an address that the profile does not list.
+fn has_other_nodes(profile: &Profile, typed: &ArgMatches) -> bool {
+    let mut nodes = typed.try_get_many::<String>("nodes").ok().flatten().into_iter().flatten();
+    is_typed(typed, "nodes") && nodes.any(|node| !profile.nodes.contains(node))
 }
 
 /// Returns the profile's settings as options, unless typed options replace them.

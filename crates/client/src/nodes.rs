@@ -23,7 +23,7 @@ pub(crate) type Asked = Shared<BoxFuture<'static, bool>>;
 pub(crate) struct Nodes {
     addresses: Vec<String>,
     channels: Mutex<BTreeMap<String, Channel>>,
-    /// The nodes that are being asked whether they are there: when one is silent, all that it serves want to know.
+    /// The health checks in flight. All streams to a silent node share one check.
     asked: Mutex<BTreeMap<String, WeakShared<BoxFuture<'static, bool>>>>,
     transport: Transport,
     entropy: Arc<dyn Entropy>,

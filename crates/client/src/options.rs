@@ -1,4 +1,4 @@
-//! What may be chosen.
+//! The options of clients, publishers and consumers.
 
 use crate::credentials::Credentials;
 use crate::entropy::OsEntropy;

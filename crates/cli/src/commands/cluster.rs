@@ -102,7 +102,7 @@ enum ClusterCommand {
     },
 }
 
-/// How long something that goes on by itself is waited for.
+/// How long to wait for an operation that continues in the background.
 #[derive(Args, Clone, Copy, Debug)]
 struct Patience {
     /// How long to wait; the operation continues after that.

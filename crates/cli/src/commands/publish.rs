@@ -5,6 +5,7 @@ use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::suggest::closest;
 use bytes::Bytes;
 use clap::Args;
 use quorate_client::{
@@ -237,7 +238,21 @@ async fn one(args: &PublishArgs, client: &Client, payload: Bytes, output: Output
         "duplicate": receipt.duplicate,
         "outcome": outcome,
     });
-    output.result(text, &document)
+    output.result(text, &document)?;
+    if receipt.discarded > 0 {
+        warn_of_typo(client, topic, output).await;
+    }
+    Ok(())
+}
+
+/// Suggests a similar topic. With `auto_create_topics`, a mistyped name creates a topic instead of failing.
+async fn warn_of_typo(client: &Client, topic: &str, output: Output) {
+    let Ok(topics) = client.topics().await else { return };
+    let others: Vec<String> =
+        topics.into_iter().map(|other| other.name).filter(|name| name != topic).collect();
+    if let Some(similar) = closest(topic, &others) {
+        output.note(format!("did you mean `{similar}`?"));
+    }
 }
 
 /// What became of a message that was published alone.

@@ -30,7 +30,7 @@ macro_rules! section {
 }
 
 section! {
-    /// Everything that may be set.
+    /// All settings.
     Typed {
         /// Unique id of this node, 1 or more; never changes.
         #[arg(long, value_name = "ID", env = "QUORATE_NODE")]
@@ -262,7 +262,7 @@ section! {
 }
 
 section! {
-    /// What the node says.
+    /// Logging.
     #[command(next_help_heading = "Logs")]
     Log {
         /// Log level: error, warn, info, debug or trace.
@@ -277,7 +277,7 @@ section! {
 }
 
 section! {
-    /// What is told of messages that come with a sampled `traceparent` header.
+    /// Tracing of messages that have a sampled `traceparent` header.
     #[command(next_help_heading = "Traces")]
     Trace {
         /// Address of an OTLP/gRPC collector, or "off".

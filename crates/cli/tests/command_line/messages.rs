@@ -37,6 +37,14 @@ fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
 }
 
 #[test]
+fn publish_to_a_mistyped_topic_that_is_created_automatically_suggests_the_right_one() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("subscription create packing orders");
+    let output = dev.command("publish odrers book").output().unwrap();
+    assert!(stderr(&output).contains("did you mean `orders`?"), "{}", stderr(&output));
+}
+
+#[test]
 fn text_output_shows_key_and_dead_letter_reason() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("subscription create repair failed");

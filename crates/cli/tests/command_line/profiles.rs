@@ -91,6 +91,9 @@ fn variables_for_another_cluster_do_not_mix_with_a_profile() {
         [("QUORATE_NODES", "127.0.0.1:1"), ("QUORATE_INSECURE", "true"), ("QUORATE_TOKEN_FILE", "missing")];
     files.fails("topic list --profile local", &other, (3, "asked 127.0.0.1:9;"));
     files.fails("topic list --profile remote", &other, (2, "INSECURE"));
+    let exported = [("QUORATE_PROFILE", "local")];
+    files.fails("topic list --nodes 127.0.0.1:1", &exported, (2, "not in the profile `local`"));
+    files.fails("topic list --nodes 127.0.0.1:9", &exported, (3, "asked 127.0.0.1:9;"));
 }
 
 #[test]

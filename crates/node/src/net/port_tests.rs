@@ -1,4 +1,4 @@
-//! What a port allows a connection before the client is identified.
+//! The limits of a connection before the client is identified.
 
 use super::port::FIRST_REQUEST_TIMEOUT;
 use super::{Admission, Admissions, Port, PortLimits};

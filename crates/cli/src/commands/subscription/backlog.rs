@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use quorate_client::v1;
 use serde_json::{Value, json};
 
-/// What gives way when a backlog is full.
+/// The policy for a full backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum WhenFull {
     /// Refuse new publishes.

@@ -10,8 +10,10 @@ use crate::leader::Handover;
 use quorate_consensus::{Group, Registry};
 use quorate_machine::Op;
 use quorate_types::{GroupId, NodeId, Reason, Refusal, probe};
+use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 /// Time between two checks whether all groups have a majority without this node.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -36,24 +38,41 @@ pub(crate) struct Drain {
 impl Drain {
     /// Drains this node and returns how many groups it handed over. `lasts`: when the drain expires.
     ///
+    /// When `caller_gone` is cancelled, the drain stops waiting for a majority. Otherwise it could take effect minutes later, and
+    /// until then the other nodes would believe that this node is about to stop.
+    ///
     /// # Errors
     /// `DRAIN_BUSY` while another node is drained; `QUORUM_AT_RISK` if a group would lose its majority. The node then continues to serve.
-    pub(crate) async fn start(&self, within: Duration, lasts: Duration) -> Result<u32, Refusal> {
+    pub(crate) async fn start(
+        &self,
+        within: Duration,
+        lasts: Duration,
+        caller_gone: &CancellationToken,
+    ) -> Result<u32, Refusal> {
         let deadline = Instant::now() + within;
         self.check_other_voters()?;
         let wait = self.reporter.status.drain_wait();
         wait.set(Some(deadline));
-        let done = self.drain(deadline, lasts).await;
-        let will_retry = done.as_ref().is_err_and(Refusal::is_retryable);
-        wait.set(will_retry.then(|| Instant::now() + RETRY_WITHIN));
-        done
+        let mut drain = pin!(self.drain(deadline, lasts, caller_gone));
+        let done = caller_gone.run_until_cancelled(&mut drain).await;
+        let may_retry = done.as_ref().is_none_or(|done| done.as_ref().is_err_and(Refusal::is_retryable));
+        wait.set(may_retry.then(|| Instant::now() + RETRY_WITHIN));
+        match done {
+            Some(done) => done,
+            None => drain.await,
+        }
     }
 
-    async fn drain(&self, deadline: Instant, lasts: Duration) -> Result<u32, Refusal> {
+    async fn drain(
+        &self,
+        deadline: Instant,
+        lasts: Duration,
+        caller_gone: &CancellationToken,
+    ) -> Result<u32, Refusal> {
         let begin = Op::BeginDrain { node: self.handover.me, lasts };
         self.gateway.call_of_node(GroupId::SYSTEM, begin, deadline).await?;
         probe::sometimes("a node took the drain slot");
-        let done = self.leave_groups(deadline).await;
+        let done = self.leave_groups(deadline, caller_gone).await;
         if done.is_err() {
             self.undo().await?;
         }
@@ -89,11 +108,11 @@ impl Drain {
         }
     }
 
-    async fn leave_groups(&self, deadline: Instant) -> Result<u32, Refusal> {
+    async fn leave_groups(&self, deadline: Instant, caller_gone: &CancellationToken) -> Result<u32, Refusal> {
         self.gateway.current(GroupId::SYSTEM, deadline).await?;
         loop {
             let Some(refusal) = self.quorum_at_risk().await else { break };
-            if Instant::now() + LOOK_EVERY >= deadline {
+            if caller_gone.is_cancelled() || Instant::now() + LOOK_EVERY >= deadline {
                 return Err(refusal);
             }
             sleep(LOOK_EVERY).await;

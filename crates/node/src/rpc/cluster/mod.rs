@@ -16,6 +16,7 @@ use quorate_wire::v1::{self, cluster_client::ClusterClient, cluster_server::Clus
 use quorate_wire::{PEER_BYTES_MAX, status_of};
 use reports::Reporter;
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -146,9 +147,10 @@ impl Cluster for ClusterService {
         }
         let or = |ms, default| if ms == 0 { default } else { Duration::from_millis(ms) };
         let (within, lasts) = (or(request.timeout_ms, DRAIN_WITHIN), or(request.lasts_ms, DRAIN_LASTS));
-        let drain = self.drain.clone();
+        let (drain, caller_gone) = (self.drain.clone(), CancellationToken::new());
+        let _cancel_on_drop = caller_gone.clone().drop_guard();
         // Spawned, so that a drain is finished or undone even if the caller disconnects.
-        let drained = tokio::spawn(async move { drain.start(within, lasts).await }).await;
+        let drained = tokio::spawn(async move { drain.start(within, lasts, &caller_gone).await }).await;
         let drained =
             drained.unwrap_or_else(|_| Err(Refusal::new(Reason::Unavailable, "the node is stopping")));
         let handed_over = drained.map_err(|r| status_of(&r))?;
