@@ -86,7 +86,7 @@ async fn audit_needs_no_temporary_directory() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn node_whose_drain_command_was_killed_does_not_count_as_stopping() -> Result<()> {
+async fn drain_stops_waiting_when_its_caller_disconnects() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.nodes[2].kill().await?;
     let client = cluster.client_of(0)?;

@@ -127,7 +127,7 @@ enum SubscriptionCommand {
     },
     /// Move a subscription to another position in its topics.
     ///
-    /// Removes all unsettled messages, including those that consumers hold. Then delivers all retained messages from
+    /// Removes all unsettled messages, including leased messages. Then delivers all retained messages from
     /// the new position, even if they were acked before. Returns when the subscription has caught up.
     Seek {
         /// Name of the subscription.
@@ -165,7 +165,7 @@ enum SubscriptionCommand {
     Peek(PeekArgs),
 }
 
-/// The settings of a new subscription, including those that cannot be changed later.
+/// The settings of a new subscription. Some cannot be changed later.
 #[derive(Args, Debug)]
 struct InitialSettings {
     #[command(flatten)]

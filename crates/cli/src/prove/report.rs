@@ -125,34 +125,22 @@ impl Report {
     /// The numbers that must be zero. Causes and rare violations are shown only if they occurred.
     fn violation_lines(&self) -> Vec<String> {
         let found = &self.violations;
-        let occurred = |rows: &[(&str, u64, &str)]| -> Vec<String> {
-            rows.iter()
-                .filter(|row| row.1 > 0)
-                .map(|(name, count, meaning)| line(name, count, meaning))
-                .collect()
-        };
-        let mut lines = vec![line("lost", self.lost, "confirmed, but missing; must be 0")];
-        lines.extend(occurred(&[
+        let totals = [
+            ("lost", self.lost, "confirmed, but missing; must be 0"),
+            ("duplicates", self.duplicates, "stored twice, or delivered after the ack; must be 0"),
+            ("out of order", self.out_of_order, "overtaken by the publisher's later messages; must be 0"),
+        ];
+        let [lost, duplicates, out_of_order] = totals;
+        let rows = [
+            lost,
             ("  undelivered", found.lost_undelivered, "never delivered to a subscription"),
             ("  not stored", found.lost_stored, "missing when the topic was read back"),
             ("  not moved", found.lost_unmoved, "never moved by a worker"),
-        ]));
-        lines.push(line(
-            "duplicates",
-            self.duplicates,
-            "stored twice, or delivered after the ack; must be 0",
-        ));
-        lines.extend(occurred(&[
+            duplicates,
             ("  stored twice", found.stored_twice, "one message at two offsets"),
             ("  delivered after ack", found.delivered_after_ack, "delivered although the ack was committed"),
             ("  moved twice", found.moved_twice, "published twice by workers"),
-        ]));
-        lines.push(line(
-            "out of order",
-            self.out_of_order,
-            "overtaken by the publisher's later messages; must be 0",
-        ));
-        lines.extend(occurred(&[
+            out_of_order,
             ("leased twice", found.leased_twice, "one attempt delivered to two consumers"),
             ("offset clashes", found.offset_clash, "two messages at one offset"),
             ("phantoms", found.phantom, "refused, but stored"),
@@ -160,8 +148,9 @@ impl Report {
             ("counters not adding up", found.not_conserved, "subscriptions with inconsistent counters"),
             ("replicas that differ", found.replicas_differ, "same log, but different state"),
             ("nodes that ended", found.nodes_ended, "exited without being killed"),
-        ]));
-        lines
+        ];
+        let shown = rows.into_iter().filter(|row @ (_, count, _)| *count > 0 || totals.contains(row));
+        shown.map(|(name, count, meaning)| line(name, count, meaning)).collect()
     }
 }
 

@@ -133,8 +133,7 @@ impl PublishStream {
     async fn publish(&mut self, request: v1::PublishRequest) -> Option<InFlight> {
         let info = RequestInfo::of(&request);
         let room = self.reserve_room(&request, &info).await?;
-        let response_bytes = (1 + request.more.len()) * TOPIC_BYTES;
-        let charge = self.admission.as_ref().map(|admission| admission.charge(response_bytes));
+        let charge = self.admission.as_ref().map(|admission| admission.charge(topic_bytes(&request)));
         let spans = request::start_spans(self.pipeline.gateway.traces(), &request);
         let authorized = tokio::select! {
             biased;
@@ -163,11 +162,10 @@ impl PublishStream {
         request: &v1::PublishRequest,
         info: &RequestInfo,
     ) -> Option<OwnedSemaphorePermit> {
-        let topics = (1 + request.more.len()) * TOPIC_BYTES;
         let settlements = request::settlement_count(request) * size_of::<Settlement>();
         let messages = usize::try_from(info.message_bytes).unwrap_or(usize::MAX);
         // A request that is larger than a small configured budget takes all of it.
-        let bytes = (topics + settlements).saturating_add(messages);
+        let bytes = (topic_bytes(request) + settlements).saturating_add(messages);
         let bytes = bytes.min(self.pipeline.gateway.limits().connection_bytes_max);
         let acquire = Arc::clone(&self.room).acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
         tokio::select! {
@@ -176,4 +174,9 @@ impl PublishStream {
             room = acquire => room.ok(),
         }
     }
+}
+
+/// The memory that an unanswered request takes for its topics.
+fn topic_bytes(request: &v1::PublishRequest) -> usize {
+    (1 + request.more.len()) * TOPIC_BYTES
 }
