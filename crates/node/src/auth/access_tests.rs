@@ -38,7 +38,8 @@ fn node() -> Access {
 }
 
 fn set_password(access: &Access, password: &str) {
-    access.set(View::with("admin", hash(password.as_bytes(), [7; 16]).map(PasswordHash), Vec::new()));
+    let hashed = hash(password.as_bytes(), [7; 16], &mut Vec::new());
+    access.set(View::with("admin", hashed.map(PasswordHash), Vec::new()));
 }
 
 fn request(host: u8, user_and_password: String) -> http::Request<()> {

@@ -163,7 +163,7 @@ fn fuzz_passed_caller() {
     });
 }
 
-static HASH: LazyLock<String> = LazyLock::new(|| hash(b"correct horse", [7; 16]).unwrap());
+static HASH: LazyLock<String> = LazyLock::new(|| hash(b"correct horse", [7; 16], &mut Vec::new()).unwrap());
 
 fn phc(source: &mut Source<'_>) -> String {
     let good = &*HASH;
@@ -185,7 +185,7 @@ fn fuzz_password_hash() {
     run!(|source, seen| {
         let hash = phc(source);
         seen.valid();
-        let (same, peak) = peak_bytes(|| is_of(b"correct horse", &hash));
+        let (same, peak) = peak_bytes(|| is_of(b"correct horse", &hash, &mut Vec::new()));
         assert!(peak <= 20 << 20, "{peak} bytes for {hash}");
         seen.damaged(same);
     });

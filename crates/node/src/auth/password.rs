@@ -2,11 +2,11 @@
 
 use super::queues::Queues;
 use argon2::password_hash::phc;
-use argon2::{Algorithm, Argon2, Params, PasswordHasher, PasswordVerifier, Version};
+use argon2::{Algorithm, Argon2, Block, Params, Version};
 use quorate_machine::PasswordHash;
 use quorate_types::{Entropy, Reason, Refusal};
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 /// The parameters for argon2id from OWASP's Password Storage Cheat Sheet: 19 MiB, two passes, one lane.
@@ -29,6 +29,8 @@ pub(crate) struct Passwords(Arc<Inner>);
 struct Inner {
     workers: Arc<Semaphore>,
     sources: Queues<Option<IpAddr>>,
+    /// The working memory of finished hashes, at most one per worker.
+    spare_memory: Mutex<Vec<Memory>>,
     entropy: Arc<dyn Entropy>,
 }
 
@@ -36,7 +38,7 @@ impl Passwords {
     /// `entropy` provides the salts.
     pub(crate) fn new(entropy: Arc<dyn Entropy>) -> Self {
         let workers = Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX));
-        Self(Arc::new(Inner { workers, sources: Queues::new(), entropy }))
+        Self(Arc::new(Inner { workers, sources: Queues::new(), spare_memory: Mutex::default(), entropy }))
     }
 
     /// Waits until a hash may be computed for a client at `source`.
@@ -46,7 +48,7 @@ impl Passwords {
     pub(super) async fn worker(&self, source: Option<IpAddr>) -> Result<Worker, Refusal> {
         let turn = self.0.sources.turn(source).await;
         let permit = Arc::clone(&self.0.workers).acquire_owned().await.map_err(|_| stopping())?;
-        Ok(Worker { _turn: turn, _permit: permit })
+        Ok(Worker { passwords: self.clone(), _turn: turn, _permit: permit })
     }
 
     /// Hashes a new password with a new salt. All new passwords share one turn.
@@ -62,7 +64,7 @@ impl Passwords {
         let [low, high] = [self.0.entropy.next_u64(), self.0.entropy.next_u64()].map(u128::from);
         let salt = (low | (high << 64)).to_le_bytes();
         let password = password.as_bytes().to_vec();
-        let hashed = self.worker(None).await?.run(move || hash(&password, salt)).await?;
+        let hashed = self.worker(None).await?.run(move |memory| hash(&password, salt, memory)).await?;
         let failed = || Refusal::new(Reason::Unavailable, "the password was not hashed: try again");
         hashed.map(PasswordHash).ok_or_else(failed)
     }
@@ -70,6 +72,7 @@ impl Passwords {
 
 /// The right to compute one hash.
 pub(super) struct Worker {
+    passwords: Passwords,
     _turn: OwnedMutexGuard<()>,
     _permit: OwnedSemaphorePermit,
 }
@@ -81,19 +84,26 @@ impl Worker {
     /// # Errors
     /// `UNAVAILABLE` if the node is stopping.
     pub(super) async fn verify(self, password: Vec<u8>, hash: Option<PasswordHash>) -> Result<bool, Refusal> {
-        let compare = move || {
+        let compare = move |memory: &mut Memory| {
             let known = hash.is_some();
-            let hash = hash.map_or_else(dummy_hash, |PasswordHash(hash)| hash);
-            known & is_of(&password, &hash)
+            let hash = hash.map_or_else(|| dummy_hash(memory), |PasswordHash(hash)| hash);
+            known & is_of(&password, &hash, memory)
         };
         self.run(compare).await
     }
 
-    async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+    async fn run<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&mut Memory) -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
         let done = tokio::task::spawn_blocking(move || {
             // The work continues if the caller disconnects, so the work holds the worker.
-            let _worker = self;
-            work()
+            let worker = self;
+            let spare = || worker.passwords.0.spare_memory.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut memory = spare().pop().unwrap_or_default();
+            let result = work(&mut memory);
+            spare().push(memory);
+            result
         });
         done.await.map_err(|_| stopping())
     }
@@ -103,35 +113,58 @@ fn stopping() -> Refusal {
     Refusal::new(Reason::Unavailable, "the node is stopping")
 }
 
-fn argon2() -> Option<Argon2<'static>> {
-    let params = Params::new(MEMORY_KIB, PASSES, LANES, None).ok()?;
-    Some(Argon2::new(Algorithm::Argon2id, Version::V0x13, params))
+/// The working memory of argon2, 19 MiB once it has been used.
+///
+/// It is reused because allocating it for each hash fragments the heap: a flood of logins grew the process by 650 MiB in 12 s.
+pub(super) type Memory = Vec<Block>;
+
+fn argon2id(password: &[u8], salt: &[u8], params: Params, memory: &mut Memory) -> Option<phc::Output> {
+    memory.resize(params.block_count(), Block::default());
+    let mut output = [0; Params::DEFAULT_OUTPUT_LEN];
+    let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
+    let hashed = argon2.hash_password_into_with_memory(password, salt, &mut output, &mut *memory);
+    // The first blocks would allow testing passwords cheaply.
+    memory.fill(Block::default());
+    hashed.ok().and_then(|()| phc::Output::new(&output).ok())
 }
 
-pub(super) fn is_of(password: &[u8], hash: &str) -> bool {
+/// Whether a password matches a hash in the PHC format.
+pub(super) fn is_of(password: &[u8], hash: &str, memory: &mut Memory) -> bool {
     let Ok(hash) = phc::PasswordHash::new(hash) else { return false };
-    // The parameters are those of the hash, as long as they cost no more than those of our own hashes.
-    let is_affordable =
-        |(name, most): (&str, u32)| hash.params.get_decimal(name).is_some_and(|asked| asked <= most);
-    if ![("m", MEMORY_KIB), ("t", PASSES), ("p", LANES)].into_iter().all(is_affordable) {
+    let (Ok(params), Some(salt), Some(expected)) = (Params::try_from(&hash), &hash.salt, hash.hash) else {
         return false;
-    }
-    Argon2::default().verify_password(password, &hash).is_ok()
+    };
+    // The parameters come from the hash, and may not cost more than our own.
+    let is_affordable =
+        params.m_cost() <= MEMORY_KIB && params.t_cost() <= PASSES && params.p_cost() <= LANES;
+    // Comparing two outputs takes constant time.
+    is_affordable && argon2id(password, salt, params, memory) == Some(expected)
 }
 
 /// A hash of the usual cost, for users that do not exist.
-fn dummy_hash() -> String {
+fn dummy_hash(memory: &mut Memory) -> String {
     static HASH: OnceLock<String> = OnceLock::new();
-    HASH.get_or_init(|| hash(b"nobody", [0; 16]).unwrap_or_default()).clone()
+    HASH.get_or_init(|| hash(b"nobody", [0; 16], memory).unwrap_or_default()).clone()
 }
 
-pub(super) fn hash(password: &[u8], salt: [u8; 16]) -> Option<String> {
-    Some(argon2()?.hash_password_with_salt(password, &salt).ok()?.to_string())
+/// The hash of a password, in the PHC format.
+pub(super) fn hash(password: &[u8], salt: [u8; 16], memory: &mut Memory) -> Option<String> {
+    let params = Params::new(MEMORY_KIB, PASSES, LANES, None).ok()?;
+    let hash = phc::PasswordHash {
+        algorithm: Algorithm::Argon2id.ident(),
+        version: Some(Version::V0x13.into()),
+        params: phc::ParamsString::try_from(&params).ok()?,
+        salt: Some(phc::Salt::new(&salt).ok()?),
+        hash: Some(argon2id(password, &salt, params, memory)?),
+    };
+    Some(hash.to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use argon2::PasswordHasher;
+    use quorate_fuzz::peak_bytes;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     struct Counting(AtomicU64);
@@ -163,13 +196,22 @@ mod tests {
         assert_eq!(passwords.hash_of_new("short").await.map_err(|r| r.reason), Err(Reason::InvalidArgument));
     }
 
+    #[tokio::test]
+    async fn later_hashes_reuse_the_memory_of_earlier_ones() {
+        let passwords = passwords();
+        let PasswordHash(hashed) = passwords.hash_of_new("correct horse").await.unwrap();
+        let check = move |memory: &mut Memory| peak_bytes(|| is_of(b"correct horse", &hashed, memory));
+        let (matches, allocated) = passwords.worker(None).await.unwrap().run(check).await.unwrap();
+        assert!(matches && allocated < 64 << 10, "{allocated} bytes");
+    }
+
     #[test]
     fn a_hash_that_asks_for_more_than_ours_do_is_of_no_password() {
         let of = |memory_kib, passes, lanes| {
             let params = Params::new(memory_kib, passes, lanes, None).unwrap();
             let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
             let hash = argon2.hash_password_with_salt(b"correct horse", &[7; 16]).unwrap().to_string();
-            is_of(b"correct horse", &hash)
+            is_of(b"correct horse", &hash, &mut Memory::new())
         };
         assert!(of(MEMORY_KIB, PASSES, LANES) && of(64, 1, 1));
         assert!(!of(MEMORY_KIB + 1, PASSES, LANES) && !of(64, PASSES + 1, 1) && !of(64, 1, LANES + 1));
