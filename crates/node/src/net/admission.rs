@@ -269,6 +269,11 @@ impl Charge {
         charge
     }
 
+    /// Sets the amount, unless it is already higher.
+    pub(crate) fn raise_to(&mut self, bytes: usize) {
+        self.set(bytes.max(self.bytes));
+    }
+
     /// Changes the amount. If the port exceeds its limit, a connection is evicted, which may be this one.
     pub(crate) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);

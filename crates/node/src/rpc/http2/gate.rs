@@ -4,7 +4,7 @@
 //! established, the gate passes on one request at a time, within a small allowance. A client with valid credentials is not affected:
 //! they are in its first request, and the rest of its data waits in the socket until they are checked.
 
-use crate::net::Admission;
+use crate::net::{Admission, Charge};
 use quorate_wire::Connection;
 use std::io;
 use std::pin::Pin;
@@ -35,6 +35,8 @@ pub(super) struct Gate {
     allowance: usize,
     head: [u8; HEAD_BYTES],
     state: State,
+    /// The largest buffer that `h2` has offered since the connection was established. It keeps this buffer, which can hold a frame.
+    read_buffer: Option<Charge>,
 }
 
 #[derive(Clone, Copy)]
@@ -57,7 +59,15 @@ impl Gate {
         exhausted: CancellationToken,
     ) -> Self {
         let state = State::PassingPayload(PREFACE_BYTES);
-        Self { connection, admission, exhausted, allowance: ALLOWANCE_BYTES, head: [0; HEAD_BYTES], state }
+        Self {
+            connection,
+            admission,
+            exhausted,
+            allowance: ALLOWANCE_BYTES,
+            head: [0; HEAD_BYTES],
+            state,
+            read_buffer: None,
+        }
     }
 
     fn payload_bytes(&self) -> usize {
@@ -85,7 +95,12 @@ impl AsyncRead for Gate {
         loop {
             let is_established = gate.admission.is_established();
             gate.state = match gate.state {
-                State::Open => return Pin::new(&mut gate.connection).poll_read(cx, buf),
+                State::Open => {
+                    gate.read_buffer
+                        .get_or_insert_with(|| gate.admission.charge(0))
+                        .raise_to(buf.remaining());
+                    return Pin::new(&mut gate.connection).poll_read(cx, buf);
+                }
                 State::ReadingHead(0) | State::PassingPayload(_) if is_established => State::Open,
                 State::Exhausted if is_established => State::PassingHead(0),
                 State::Exhausted => {

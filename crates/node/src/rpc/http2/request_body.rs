@@ -31,7 +31,7 @@ const STREAMING_METHODS: [&str; 3] = [
 ];
 
 /// Smaller chunks are copied, because a chunk keeps the whole read buffer of `h2` allocated.
-const SHARED_CHUNK_BYTES_MIN: usize = 16 << 10;
+const SHARED_CHUNK_BYTES_MIN: usize = 256 << 10;
 /// The memory that a chunk takes in the queue, apart from its data.
 const QUEUED_CHUNK_BYTES: usize = 96;
 

@@ -11,7 +11,7 @@ use h2::client::{ResponseFuture, SendRequest};
 use quorate_wire::{CLIENT_BYTES_MAX, Connection, REASON_KEY};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -135,6 +135,17 @@ async fn node_at_its_memory_limit_closes_the_largest_connection() {
     timeout(RECEIVE_TIMEOUT / 2, closed).await.unwrap().unwrap();
     body.send_data(Bytes::from_static(b"x"), true).unwrap();
     assert_eq!(code(response).await, Code::Ok);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_frame_counts_against_the_memory_limit() {
+    let (mut socket, started) = (accept(&port(512 << 10)), Instant::now());
+    let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    // `POST /`, which establishes the connection, then the head of a frame of 1 MiB.
+    let frames = b"\0\0\x03\x01\x04\0\0\0\x01\x83\x86\x84\x10\0\0\0\0\0\0\0\x01";
+    socket.write_all(&[&preface_and_settings[..], frames].concat()).await.unwrap();
+    socket.read_to_end(&mut Vec::new()).await.unwrap();
+    assert_eq!(started.elapsed().as_secs(), 0, "only a timeout closed it");
 }
 
 #[tokio::test(start_paused = true)]
