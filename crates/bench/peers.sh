@@ -1,12 +1,12 @@
 #!/bin/sh
-# Makes a root directory with the brokers that `compare` measures Quorate against, as Debian packages them: nats-server and
-# rabbitmq-server with its Erlang. Nothing outside of the directory changes, and removing it removes them.
+# Installs the brokers that `compare` measures Quorate against into a separate root directory: Debian's nats-server and
+# rabbitmq-server, with Erlang. The rest of the system is unchanged; delete the directory to uninstall them.
 #
 #     sudo crates/bench/peers.sh DIRECTORY
 #     sudo compare --peers-root DIRECTORY
 #
-# Needs root and mmdebstrap (Debian, Ubuntu: `apt-get install mmdebstrap`), which fetches the packages from its default
-# mirror; 260 MB. The suite is sid: it alone has current versions of both.
+# Needs root and mmdebstrap (Debian, Ubuntu: `apt-get install mmdebstrap`), which downloads the packages from its default
+# mirror (260 MB). Uses Debian sid, the only suite with current versions of both brokers.
 set -eu
 
 if [ $# -ne 1 ]; then
@@ -14,7 +14,7 @@ if [ $# -ne 1 ]; then
     exit 2
 fi
 
-# A mirror's snapshot may be older than its signature says that it should be. apt: packages and what they depend on, no more.
+# Check-Valid-Until is off because a mirror's Release file may have expired. The variant `apt` installs a minimal system.
 exec mmdebstrap \
     --aptopt='Acquire::Check-Valid-Until "false"' \
     --variant=apt \

@@ -1,8 +1,10 @@
 //! Generates the protobuf types and services of `proto/` in pure Rust: no protoc is needed.
 
+use protox::prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// The public interface: what server reflection shows.
+/// The public API. Server reflection lists these files.
 const PUBLIC: &[&str] = &[
     "quorate/v1/common.proto",
     "quorate/v1/publisher.proto",
@@ -26,15 +28,50 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut public = protox::Compiler::new([&root])?;
     public.include_imports(true).include_source_info(false).open_files(PUBLIC)?;
     std::fs::write(out.join("quorate.v1.bin"), public.encode_file_descriptor_set())?;
+    std::fs::write(out.join("repeated_fields.rs"), repeated_fields_table(&public.descriptor_pool()))?;
 
     let all = protox::compile([PUBLIC, PEER].concat(), [&root])?;
     tonic_prost_build::configure()
         .codec_path("crate::codec::Codec")
         .bytes(".")
-        // Messages stay encoded on their way through a node: see `carried`.
-        .extern_path(".quorate.v1.Run", "crate::carried::Run")
-        .extern_path(".quorate.v1.PublishRequest", "crate::carried::PublishRequest")
-        .extern_path(".quorate.v1.TopicMessages", "crate::carried::TopicMessages")
+        // User messages stay encoded while they pass through a node: see the module `raw_messages`.
+        .extern_path(".quorate.v1.Run", "crate::raw_messages::Run")
+        .extern_path(".quorate.v1.PublishRequest", "crate::raw_messages::PublishRequest")
+        .extern_path(".quorate.v1.TopicMessages", "crate::raw_messages::TopicMessages")
         .compile_fds(all)?;
     Ok(())
+}
+
+/// Generates the table of the module `decode_limits`: every request type that has repeated fields, with these fields.
+fn repeated_fields_table(api: &DescriptorPool) -> String {
+    let mut rows = BTreeSet::new();
+    for service in api.services() {
+        for request in service.methods().map(|method| method.input()) {
+            let fields = repeated_fields(&request);
+            if !fields.is_empty() {
+                rows.insert(format!(
+                    "(TypeId::of::<v1::{}>(), Self::Message(&[{fields}])),\n",
+                    request.name()
+                ));
+            }
+        }
+    }
+    format!("[\n{}]", String::from_iter(rows))
+}
+
+/// Lists the fields of a message that are repeated or contain repeated fields. Empty if it has none.
+fn repeated_fields(message: &MessageDescriptor) -> String {
+    let row = |field: FieldDescriptor| {
+        let is_repeated = field.is_list() || field.is_map();
+        let nested = match field.kind() {
+            // Published messages are not decoded, so their headers take no memory: see the module `raw_messages`.
+            Kind::Message(inner) if is_repeated && inner.full_name() == "quorate.v1.Message" => String::new(),
+            Kind::Message(inner) => repeated_fields(&inner),
+            Kind::String | Kind::Bytes => String::new(),
+            _ => return is_repeated.then(|| format!("({}, Self::Numbers),", field.number())),
+        };
+        (is_repeated || !nested.is_empty())
+            .then(|| format!("({}, Self::Message(&[{nested}])),", field.number()))
+    };
+    message.fields().filter_map(row).collect()
 }

@@ -1,8 +1,8 @@
-# Each alert, made to fire by what it is about, and silent otherwise: `promtool test rules alerts_test.yaml`.
+# Checks that each alert fires under its condition and not in a healthy cluster. Run with `promtool test rules alerts_test.yaml`.
 rule_files: [../helm/quorate/files/alerts.yaml]
 evaluation_interval: 1m
 tests:
-  # A cluster in which all is well, with a namespace label as Kubernetes adds it.
+  # A healthy cluster, with the namespace label that Kubernetes adds.
   - interval: 1m
     input_series:
       - { series: 'up{namespace="q", job="quorate-peers", instance="a"}', values: 1x200 }
@@ -16,7 +16,7 @@ tests:
       - { series: 'quorate_group_applied_index{namespace="q", job="quorate-peers", instance="b", group="1"}', values: 0+9x200 }
       - { series: 'quorate_group_replication_lag_entries{namespace="q", job="quorate-peers", instance="a", group="1", node="2"}', values: 7x200 }
       - { series: 'quorate_group_term{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 3x200 }
-      - { series: 'quorate_group_violations{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 0x200 }
+      - { series: 'quorate_group_invariant_violations{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 0x200 }
       - { series: 'quorate_disk_low{namespace="q", job="quorate-peers", instance="a"}', values: 0x200 }
       - { series: 'quorate_log_damaged_entries{namespace="q", job="quorate-peers", instance="a"}', values: 0x200 }
       - { series: 'quorate_disk_free_bytes{namespace="q", job="quorate-peers", instance="a"}', values: 10000000000x200 }
@@ -30,10 +30,10 @@ tests:
       - { series: 'quorate_published_messages_total{namespace="q", job="quorate-peers", instance="a"}', values: 0+6000x200 }
       - { series: 'quorate_publish_refused_total{namespace="q", job="quorate-peers", instance="a", reason="TOPIC_NOT_FOUND"}', values: 0+6000x200 }
       - { series: 'quorate_publish_refused_total{namespace="q", job="quorate-peers", instance="a", reason="OVERLOADED"}', values: 0+6x200 }
-      - { series: 'quorate_subscription_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s", place="dead_lettered"}', values: 4x200 }
-      - { series: 'quorate_subscription_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s", place="acked"}', values: 0+5x200 }
+      - { series: 'quorate_subscription_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s", state="dead_lettered"}', values: 4x200 }
+      - { series: 'quorate_subscription_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s", state="acked"}', values: 0+5x200 }
       - { series: 'quorate_subscription_dead_letters_full{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 0x200 }
-      - { series: 'quorate_subscription_dead_letters_end_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 604800x200 }
+      - { series: 'quorate_subscription_dead_letters_expiry_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 604800x200 }
       - { series: 'quorate_subscription_oldest_unsettled_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 0+60x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{namespace="q", job="quorate-peers", instance="a", port="client"}', values: 2592000x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="a", version="1.0.0"}', values: 1x200 }
@@ -41,7 +41,7 @@ tests:
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 180m }
 
-  # A cluster of machines, without a namespace label, in which everything is wrong.
+  # A cluster outside Kubernetes, without a namespace label, that triggers every alert.
   - interval: 1m
     input_series:
       - { series: 'up{job="q", instance="a"}', values: 1x200 }
@@ -56,7 +56,7 @@ tests:
       - { series: 'quorate_group_applied_index{job="q", instance="a", group="1"}', values: 5x200 }
       - { series: 'quorate_group_replication_lag_entries{job="q", instance="a", group="1", node="2"}', values: 50000x200 }
       - { series: 'quorate_group_term{job="q", instance="a", group="1"}', values: 0+1x200 }
-      - { series: 'quorate_group_violations{job="q", instance="a", group="1"}', values: 1x200 }
+      - { series: 'quorate_group_invariant_violations{job="q", instance="a", group="1"}', values: 1x200 }
       - { series: 'quorate_disk_low{job="q", instance="a"}', values: 1x200 }
       - { series: 'quorate_log_damaged_entries{job="q", instance="a"}', values: 1x200 }
       - { series: 'quorate_disk_free_bytes{job="q", instance="a"}', values: 10000000000-10000000x200 }
@@ -71,9 +71,9 @@ tests:
       - { series: 'quorate_publish_seconds_bucket{job="q", instance="a", le="+Inf"}', values: 0+600x200 }
       - { series: 'quorate_published_messages_total{job="q", instance="a"}', values: 0x200 }
       - { series: 'quorate_publish_refused_total{job="q", instance="a", reason="NO_QUORUM"}', values: 0+60x200 }
-      - { series: 'quorate_subscription_messages{job="q", instance="a", namespace="default", group="1", subscription="s", place="dead_lettered"}', values: 0+4x200 }
+      - { series: 'quorate_subscription_messages{job="q", instance="a", namespace="default", group="1", subscription="s", state="dead_lettered"}', values: 0+4x200 }
       - { series: 'quorate_subscription_dead_letters_full{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 1x200 }
-      - { series: 'quorate_subscription_dead_letters_end_timestamp_seconds{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 80000x200 }
+      - { series: 'quorate_subscription_dead_letters_expiry_timestamp_seconds{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 80000x200 }
       - { series: 'quorate_subscription_oldest_unsettled_timestamp_seconds{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 0x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{job="q", instance="a", port="client"}', values: 86400x200 }
       - { series: 'quorate_build_info{job="q", instance="a", version="1.0.0"}', values: 1x200 }
@@ -88,8 +88,8 @@ tests:
           - { labels: '{alertname="QuorateGroupWithoutLeader"}', value: 2 }
           - { labels: '{alertname="QuorateGroupUnderReplicated"}', value: 1 }
           - { labels: '{alertname="QuorateReplicationLagging"}', value: 1 }
-          - { labels: '{alertname="QuorateLeadersChange"}', value: 1 }
-          - { labels: '{alertname="QuorateLedgerMismatch"}', value: 1 }
+          - { labels: '{alertname="QuorateFrequentLeaderChanges"}', value: 1 }
+          - { labels: '{alertname="QuorateCounterMismatch"}', value: 1 }
           - { labels: '{alertname="QuorateDiskLow"}', value: 1 }
           - { labels: '{alertname="QuorateLogDamaged"}', value: 1 }
           - { labels: '{alertname="QuorateMemoryHigh"}', value: 2 }
@@ -97,7 +97,7 @@ tests:
           - { labels: '{alertname="QuorateConfirmSlow"}', value: 1 }
           - { labels: '{alertname="QuoratePublishesRefused"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersGrow"}', value: 1 }
-          - { labels: '{alertname="QuorateDeadLettersEnd"}', value: 1 }
+          - { labels: '{alertname="QuorateDeadLettersExpiring"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersFull"}', value: 1 }
           - { labels: '{alertname="QuorateCertificateExpires"}', value: 1 }
       - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"QuorateDiskFilling|QuorateOldestUnsettled|QuorateVersionsMixed"})

@@ -1,4 +1,4 @@
-"""The program under check: `$QUORATE_BIN`, or what cargo builds."""
+"""Runs the `quorate` binary under test: `$QUORATE_BIN`, or the one that cargo builds."""
 
 import functools
 import json
@@ -13,28 +13,28 @@ ROOT = render.DEPLOY.parent
 
 @functools.cache
 def path():
-    given = os.environ.get("QUORATE_BIN")
-    if given:
-        return given
+    configured = os.environ.get("QUORATE_BIN")
+    if configured:
+        return configured
     build = ["cargo", "build", "--quiet", "--locked", "--package", "quorate-cli", "--message-format=json"]
     built = subprocess.run(build, cwd=ROOT, capture_output=True, text=True)
     if built.returncode:
-        raise RuntimeError(f"the program does not build: {built.stderr}")
+        raise RuntimeError(f"cargo build failed: {built.stderr}")
     messages = [json.loads(line) for line in built.stdout.splitlines() if line.startswith("{")]
     return [m["executable"] for m in messages if m.get("executable")][-1]
 
 
 def run(*arguments, environment=None):
-    """The exit status and everything that was said, without settings from this environment."""
-    kept = {n: v for n, v in os.environ.items() if not n.startswith("QUORATE_")}
-    ended = subprocess.run(
-        [path(), *arguments], env=kept | (environment or {}), capture_output=True, text=True, timeout=60
+    """Runs the binary without inherited QUORATE_* variables. Returns its exit status and its combined output."""
+    inherited = {n: v for n, v in os.environ.items() if not n.startswith("QUORATE_")}
+    process = subprocess.run(
+        [path(), *arguments], env=inherited | (environment or {}), capture_output=True, text=True, timeout=60
     )
-    return ended.returncode, ended.stdout + ended.stderr
+    return process.returncode, process.stdout + process.stderr
 
 
 @functools.cache
 def settings():
-    """Environment variables that the node knows, and the commands that are called beside it."""
+    """Returns the environment variables that `serve`, `health` and the client commands accept."""
     texts = [run(*command)[1] for command in [("serve", "--help"), ("options",), ("health", "--help")]]
     return set(re.findall(r"\[env:\s+(\w+)", "\n".join(texts)))

@@ -1,10 +1,10 @@
-# What checkov must not complain of, and what it may, with the reason.
+# Configuration of checkov, a security linter. Each skipped check has its reason.
 compact: true
 quiet: true
 skip-download: true
 framework: [kubernetes, dockerfile]
 skip-check:
-  # The image by its digest, pulled always: it is who installs that knows the digest (image.digest), and with it the policy
-  # does not matter. An example that pins one would be an example of a version that is old.
+  # These require an image digest and imagePullPolicy: Always. Only the user knows the digest (image.digest), and with a digest
+  # the pull policy is irrelevant. A digest in the examples would soon be out of date.
   - CKV_K8S_43
   - CKV_K8S_15

@@ -1,6 +1,7 @@
-"""What schemas miss: whether rendered objects fit each other, and what kubernetes people learnt the hard way.
+"""Checks that schemas cannot express: references between rendered Kubernetes objects, and operational best practices.
 
-`problems()` looks at all objects of one rendering and says what is wrong with them; each rule is a function of its own.
+`problems()` applies every rule to the objects of one rendering of the chart. A rule is a function that yields a message for
+each violation.
 """
 
 import ipaddress
@@ -9,7 +10,7 @@ import tomllib
 
 # Created by the user or by a Helm hook, so not part of the release.
 EXTERNAL_SECRETS = {"quorate-admin"}
-# A node exits within so long of SIGTERM (crates/cli/src/commands/serve.rs).
+# A node exits within this many seconds of SIGTERM (crates/cli/src/commands/serve.rs).
 STOP_SECONDS = 10
 QUANTITY = re.compile(r"^(?:0|[1-9]\d*)(?:\.\d+)?(m|k|M|G|T|Ki|Mi|Gi|Ti)?$")
 SCALE = {None: 1, "m": 1e-3, "k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12} | {
@@ -21,7 +22,7 @@ SCALE = {None: 1, "m": 1e-3, "k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12} | {
 
 
 class Objects:
-    """The objects of one rendering, and the ones that everything turns around."""
+    """The objects of one rendering, with shortcuts to the StatefulSet, its pod and its container."""
 
     def __init__(self, objects):
         self.all = list(objects)
@@ -41,11 +42,11 @@ class Objects:
         return next((o for o in self.of(kind) if o["metadata"]["name"] == name), None)
 
     def config(self):
-        """The TOML file, as the container sees it."""
+        """Returns the parsed quorate.toml from the ConfigMap."""
         return tomllib.loads(self.named("ConfigMap", self.name)["data"]["quorate.toml"])
 
     def environment(self, ordinal, zone=""):
-        """The environment of one pod: what fields say, and `$(NAME)` replaced as Kubernetes does, in order."""
+        """Returns one pod's environment, with field references and `$(NAME)` expanded in order, as Kubernetes does."""
         fields = {
             "metadata.name": f"{self.name}-{ordinal}",
             "metadata.namespace": self.namespace,
@@ -62,9 +63,9 @@ class Objects:
 
 
 def problems(rendered):
-    """Everything that is wrong, in sentences."""
+    """Returns a message for each violation, prefixed with the name of its rule."""
     objects = Objects(rendered)
-    return [f"{rule.__name__}: {what}" for rule in RULES for what in rule(objects)]
+    return [f"{rule.__name__}: {message}" for rule in RULES for message in rule(objects)]
 
 
 def selects(selector, labels):
@@ -91,19 +92,19 @@ def selectors(o):
         found.append(("podAntiAffinity", term["labelSelector"]["matchLabels"]))
     for term in anti.get("preferredDuringSchedulingIgnoredDuringExecution", []):
         found.append(("podAntiAffinity", term["podAffinityTerm"]["labelSelector"]["matchLabels"]))
-    for who, selector in found:
+    for owner, selector in found:
         if not selects(selector, labels):
-            yield f"{who} selects {selector}, pods have {labels}"
+            yield f"{owner} selects {selector}, pods have {labels}"
     if len(budgets) != 1:
         yield f"there are {len(budgets)} disruption budgets for one StatefulSet"
 
 
 def monitors(o):
     for monitor in o.of("ServiceMonitor"):
-        wanted = monitor["spec"]["selector"]["matchLabels"]
-        services = [s for s in o.of("Service") if selects(wanted, s["metadata"]["labels"])]
+        expected = monitor["spec"]["selector"]["matchLabels"]
+        services = [s for s in o.of("Service") if selects(expected, s["metadata"]["labels"])]
         if len(services) != 1:
-            yield f"the ServiceMonitor selects {len(services)} services: each node would be scraped as often"
+            yield f"the ServiceMonitor selects {len(services)} services; it needs exactly one to scrape each node once"
             continue
         ports = {p["name"] for p in services[0]["spec"]["ports"]}
         for endpoint in monitor["spec"]["endpoints"]:
@@ -123,9 +124,9 @@ def named_ports(o):
     for policy in o.of("NetworkPolicy"):
         for rule in [*policy["spec"].get("ingress", []), *policy["spec"].get("egress", [])]:
             used += [("network policy", p["port"]) for p in rule["ports"] if p["port"] != 53]
-    for who, port in used:
+    for owner, port in used:
         if port not in o.ports:
-            yield f"a {who} names port {port}, the container has {sorted(o.ports)}"
+            yield f"a {owner} names port {port}, the container has {sorted(o.ports)}"
     for service in o.of("Service"):
         for port in service["spec"]["ports"]:
             if o.ports.get(port["targetPort"], port["port"]) != port["port"]:
@@ -137,7 +138,7 @@ def config_ports(o):
     for name, port in o.ports.items():
         host, _, configured = listen[name].rpartition(":")
         if configured != str(port):
-            yield f"{name} listens on {configured}, the container says {port}"
+            yield f"{name} listens on {configured}, but the container declares {port}"
         if host != "0.0.0.0":
             yield f"{name} listens on {host} only"
     if set(listen) != set(o.ports):
@@ -149,54 +150,54 @@ def policies_cover_ports(o):
     ingress = [r for p in policies for r in p["spec"].get("ingress", [])]
     for rule in ingress:
         if not rule.get("from"):
-            yield f"anybody may reach {rule['ports']}"
-    let_in = {p["port"] for r in ingress for p in r["ports"]}
-    if let_in != set(o.ports):
-        yield f"policies let in to {sorted(let_in)}, the container has {sorted(o.ports)}"
+            yield f"ports {rule['ports']} accept traffic from any source"
+    allowed = {p["port"] for r in ingress for p in r["ports"]}
+    if allowed != set(o.ports):
+        yield f"policies allow ingress to {sorted(allowed)}, but the container has {sorted(o.ports)}"
     own = o.set["spec"]["selector"]["matchLabels"]
     for rule in ingress:
         others = [f for f in rule["from"] if f.get("podSelector", {}).get("matchLabels") != own]
         if any(p["port"] == "peer" for p in rule["ports"]) and others:
-            yield f"others than nodes reach the peers' port: {others}"
+            yield f"the peer port is reachable from sources other than nodes: {others}"
 
 
 def volumes(o):
     claims = {c["metadata"]["name"] for c in o.set["spec"]["volumeClaimTemplates"]}
-    there = {v["name"]: v for v in o.pod["volumes"]}
+    declared = {v["name"]: v for v in o.pod["volumes"]}
     mounted = {m["name"] for m in o.container["volumeMounts"]}
-    if mounted != claims | set(there):
-        yield f"mounted are {sorted(mounted)}, there are {sorted(claims | set(there))}"
-    made = {c["spec"]["secretName"] for c in o.of("Certificate")} | EXTERNAL_SECRETS
-    for name, volume in there.items():
+    if mounted != claims | set(declared):
+        yield f"the mounts {sorted(mounted)} differ from the volumes {sorted(claims | set(declared))}"
+    created = {c["spec"]["secretName"] for c in o.of("Certificate")} | EXTERNAL_SECRETS
+    for name, volume in declared.items():
         secret = volume.get("secret", {}).get("secretName")
-        if secret and secret not in made:
-            yield f"nobody makes the secret {secret} of volume {name}"
+        if secret and secret not in created:
+            yield f"the Secret {secret} of volume {name} is never created"
         config = volume.get("configMap", {}).get("name")
         if config and not o.named("ConfigMap", config):
-            yield f"there is no ConfigMap {config} for volume {name}"
+            yield f"the ConfigMap {config} of volume {name} does not exist"
     for mount in o.container["volumeMounts"]:
         if mount.get("subPath"):
-            yield f"{mount['name']} is mounted by subPath: what is renewed does not come to a running pod"
+            yield f"{mount['name']} is mounted with subPath, so running pods do not see updates"
         if mount["name"] != "data" and not mount.get("readOnly"):
             yield f"{mount['name']} is writable"
 
 
 def paths(o):
-    """What the file, the environment and the hook name below the mounts is in a volume that is mounted there."""
+    """Every absolute path in the arguments, the preStop hook, the environment and data_dir must be on a mounted volume."""
     mounts = [m["mountPath"] for m in o.container["volumeMounts"]]
     words = [*o.container["args"], *drain(o), *(v for v in o.env.values() if v), str(o.config()["data_dir"])]
     for word in words:
         path = word.rpartition("=")[2] if word.startswith("--") else word
         if path.startswith("/") and path != "/quorate" and not any(path.startswith(m) for m in mounts):
-            yield f"{path} is on no volume ({mounts})"
+            yield f"{path} is not on a mounted volume ({mounts})"
 
 
 def references(o):
     if not o.named("ServiceAccount", o.pod["serviceAccountName"]):
-        yield f"there is no ServiceAccount {o.pod['serviceAccountName']}"
+        yield f"the ServiceAccount {o.pod['serviceAccountName']} does not exist"
     service = o.named("Service", o.set["spec"]["serviceName"])
     if not service:
-        yield f"there is no Service {o.set['spec']['serviceName']}"
+        yield f"the Service {o.set['spec']['serviceName']} does not exist"
     elif service["spec"].get("clusterIP") != "None" or not service["spec"].get("publishNotReadyAddresses"):
         yield "the peers' service is not headless, or hides pods that are not ready: a cluster would never form"
     for service in o.of("Service"):
@@ -204,7 +205,7 @@ def references(o):
             yield "clients are sent to pods that are not ready"
 
 
-def amount(text):
+def parse_quantity(text):
     match = QUANTITY.match(str(text))
     return float(str(text)[: match.start(1)] if match[1] else text) * SCALE[match[1]] if match else None
 
@@ -213,17 +214,17 @@ def quantities(o):
     resources = o.container["resources"]
     for kind, sizes in resources.items():
         for name, text in sizes.items():
-            if amount(text) is None:
-                yield f"{kind} {name} {text} is no quantity"
+            if parse_quantity(text) is None:
+                yield f"{kind} {name} {text} is not a valid quantity"
     for claim in o.set["spec"]["volumeClaimTemplates"]:
         size = claim["spec"]["resources"]["requests"]["storage"]
-        if amount(size) is None:
-            yield f"storage {size} is no quantity"
+        if parse_quantity(size) is None:
+            yield f"storage {size} is not a valid quantity"
     requests, limits = resources["requests"], resources["limits"]
     if requests["memory"] != limits["memory"]:
-        yield "memory that is not requested may be taken away"
-    if (amount(requests["cpu"]) or 0) > (amount(limits["cpu"]) or 0):
-        yield "more cpu is requested than allowed"
+        yield "the memory request differs from the limit, so Kubernetes may reclaim memory"
+    if (parse_quantity(requests["cpu"]) or 0) > (parse_quantity(limits["cpu"]) or 0):
+        yield "the CPU request exceeds the limit"
 
 
 def peers(o):
@@ -232,26 +233,26 @@ def peers(o):
         node, _, address = peer.partition("=")
         if node != str(ordinal + 1):
             yield f"{peer} is not node {ordinal + 1}"
-        wanted = f"{pod_name(o, ordinal)}:{o.ports['peer']}"
-        if address != wanted:
-            yield f"node {node} is at {address}, not {wanted}"
+        expected = f"{pod_name(o, ordinal)}:{o.ports['peer']}"
+        if address != expected:
+            yield f"node {node} is at {address}, not {expected}"
     if len(listed) % 2 == 0:
-        yield f"{len(listed)} nodes form the cluster: an even number"
+        yield f"QUORATE_PEERS has an even number of nodes ({len(listed)})"
     replicas = o.set["spec"]["replicas"]
     if replicas < len(listed):
-        yield f"{len(listed)} nodes are to form the cluster, {replicas} run"
+        yield f"QUORATE_PEERS lists {len(listed)} nodes, but there are only {replicas} replicas"
     if replicas > len(listed) and o.env.get("QUORATE_JOIN") != "true":
-        yield "the nodes above the first ones do not ask to be taken in"
+        yield "QUORATE_JOIN is not set, so nodes beyond the initial ones cannot join"
     for ordinal in range(replicas):
-        told = o.environment(ordinal)
+        environment_vars = o.environment(ordinal)
         exposed = any(s["spec"].get("type", "ClusterIP") != "ClusterIP" for s in o.of("Service"))
         for name, port in [("PEER", "peer")] + ([] if exposed else [("CLIENT", "client")]):
-            wanted = f"{pod_name(o, ordinal)}:{o.ports[port]}"
-            if told[f"QUORATE_ADVERTISE_{name}"] != wanted:
-                yield f"pod {ordinal} tells others {told[f'QUORATE_ADVERTISE_{name}']}, not {wanted}"
-        left = [n for n, v in told.items() if "$(" in v]
-        if left:
-            yield f"{left} are not replaced: what they name comes later, or never"
+            expected = f"{pod_name(o, ordinal)}:{o.ports[port]}"
+            if environment_vars[f"QUORATE_ADVERTISE_{name}"] != expected:
+                yield f"pod {ordinal} advertises {environment_vars[f'QUORATE_ADVERTISE_{name}']}, not {expected}"
+        unexpanded = [n for n, v in environment_vars.items() if "$(" in v]
+        if unexpanded:
+            yield f"{unexpanded} refer to variables that are undefined or defined later"
 
 
 def pod_name(o, ordinal):
@@ -265,12 +266,12 @@ def drain(o):
 def grace(o):
     budgets = [re.fullmatch(r"--timeout=(\d+)s", word) for word in drain(o)]
     [budget] = [int(b[1]) for b in budgets if b]
-    given = o.pod["terminationGracePeriodSeconds"]
-    if given < budget + 2 * STOP_SECONDS:
-        yield f"{given} s of grace are too few for a drain of {budget} s and the stop after it"
-    [lasts] = [int(word[len("--lasts=") : -1]) for word in drain(o) if word.startswith("--lasts=")]
-    if lasts <= given:
-        yield f"the slot is given away after {lasts} s, while the pod may still stop for {given} s"
+    grace_seconds = o.pod["terminationGracePeriodSeconds"]
+    if grace_seconds < budget + 2 * STOP_SECONDS:
+        yield f"a grace period of {grace_seconds} s is too short for a drain of {budget} s plus the shutdown"
+    [expires_after] = [int(word[len("--expires-after=") : -1]) for word in drain(o) if word.startswith("--expires-after=")]
+    if expires_after <= grace_seconds:
+        yield f"the drain slot expires after {expires_after} s, but the pod may take {grace_seconds} s to stop"
     if drain(o)[:4] != ["/quorate", "cluster", "drain", "--local"]:
         yield f"the preStop hook is {drain(o)}"
     if "--unless-all-stop" not in drain(o):
@@ -283,29 +284,29 @@ PROBES = {"startupProbe": "/startupz", "readinessProbe": "/readyz", "livenessPro
 def probes(o):
     for probe, path in PROBES.items():
         if o.container[probe]["httpGet"]["path"] != path:
-            yield f"the {probe} asks {o.container[probe]['httpGet']['path']}, not {path}"
+            yield f"the {probe} requests {o.container[probe]['httpGet']['path']}, not {path}"
     startup = o.container["startupProbe"]
     if startup["periodSeconds"] * startup["failureThreshold"] < 300:
-        yield "recovery has less than five minutes"
+        yield "the startup probe allows less than five minutes for recovery"
 
 
 def stateful_set(o):
     spec = o.set["spec"]
-    wanted = {
+    expected = {
         "podManagementPolicy": "Parallel",
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
         "updateStrategy": {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}},
     }
-    for name, value in wanted.items():
+    for name, value in expected.items():
         if spec.get(name) != value:
             yield f"{name} is {spec.get(name)}, not {value}"
     if spec.get("minReadySeconds", 0) < 5:
-        yield "a rollout goes on as soon as a pod is ready for a moment"
+        yield "minReadySeconds is below 5, so a rollout continues after a pod was only briefly ready"
     [budget] = o.of("PodDisruptionBudget")
     if budget["spec"].get("maxUnavailable") != 1:
         yield "more than one pod may be evicted at a time"
     if "checksum/config" not in o.template["metadata"].get("annotations", {}):
-        yield "a changed file restarts no pod"
+        yield "the pods do not restart when the configuration changes"
 
 
 def hardening(o):
@@ -317,47 +318,47 @@ def hardening(o):
         "has a writable root": own.get("readOnlyRootFilesystem"),
         "has capabilities": own.get("capabilities") == {"drop": ["ALL"]},
         "cannot write its volume": pod.get("fsGroup") == pod.get("runAsGroup"),
-        "has a token of Kubernetes": o.pod.get("automountServiceAccountToken") is False,
-        "is told of all services": o.pod.get("enableServiceLinks") is False,
+        "mounts a service account token": o.pod.get("automountServiceAccountToken") is False,
+        "has service links enabled": o.pod.get("enableServiceLinks") is False,
         "is on the host's network": not o.pod.get("hostNetwork"),
     }
-    yield from (what for what, good in checks.items() if not good)
+    yield from (message for message, good in checks.items() if not good)
 
 
 def certificates(o):
-    made = {c["spec"]["secretName"]: c["spec"] for c in o.of("Certificate")}
-    for name, certificate in made.items():
+    created = {c["spec"]["secretName"]: c["spec"] for c in o.of("Certificate")}
+    for name, certificate in created.items():
         issuer = certificate["issuerRef"]
         if issuer["kind"] == "Issuer" and not o.named("Issuer", issuer["name"]):
-            yield f"nobody signs {name}: there is no issuer {issuer['name']}"
+            yield f"the Issuer {issuer['name']} of certificate {name} does not exist"
     for issuer in o.of("Issuer"):
         secret = issuer["spec"].get("ca", {}).get("secretName")
-        if secret and not made.get(secret, {}).get("isCA"):
-            yield f"the issuer {issuer['metadata']['name']} has no authority in {secret}"
+        if secret and not created.get(secret, {}).get("isCA"):
+            yield f"the Secret {secret} of Issuer {issuer['metadata']['name']} is not a CA certificate"
     mounted = {v["name"]: v["secret"]["secretName"] for v in o.pod["volumes"] if "secret" in v}
     service = f"{o.name}.{o.namespace}.svc"
     nodes = [pod_name(o, i) for i in range(o.set["spec"]["replicas"])]
-    wanted = {"peer-tls": nodes, "client-tls": [*nodes, service, f"{service}.cluster.local", "localhost", "127.0.0.1"]}
-    for volume, names in wanted.items():
-        certificate = made.get(mounted.get(volume), None)
+    expected = {"peer-tls": nodes, "client-tls": [*nodes, service, f"{service}.cluster.local", "localhost", "127.0.0.1"]}
+    for volume, names in expected.items():
+        certificate = created.get(mounted.get(volume), None)
         if certificate:
             missing = [n for n in names if not covers(certificate, n)]
             if missing:
                 yield f"the certificate of {volume} does not name {missing}"
-    peer = made.get(mounted.get("peer-tls"))
+    peer = created.get(mounted.get("peer-tls"))
     if peer and not {"server auth", "client auth"} <= set(peer["usages"]):
-        yield "nodes cannot show each other the certificate both ways"
+        yield "the peer certificate must allow both server auth and client auth"
 
 
-def strangers(o):
-    """The authority of the nodes signs for clients, too: a node is who bears the name of one."""
+def peer_names(o):
+    """The same CA signs node and client certificates, so only certificates with a pod's name may count as nodes."""
     names = o.environment(0).get("QUORATE_TLS_PEER_NAMES")
     if "QUORATE_TLS_PEER_CA" in o.env and names != f"*.{pod_name(o, 0).partition('.')[2]}":
-        yield f"nodes are all whose certificate names {names or 'anything'}"
+        yield f"QUORATE_TLS_PEER_NAMES must match only the pods, but accepts {names or 'any name'}"
 
 
 def covers(certificate, name):
-    """Whether a certificate is good for a host (RFC 6125: a star is one label)."""
+    """Whether a certificate is valid for a host. A wildcard matches one label (RFC 6125)."""
     try:
         ipaddress.ip_address(name)
         return name in certificate.get("ipAddresses", [])
@@ -367,15 +368,15 @@ def covers(certificate, name):
 
 
 def security(o):
-    """Open on purpose, or encrypted and authenticated: never half of it."""
+    """A cluster must either be explicitly insecure, or have both TLS and authentication."""
     encrypted = {"QUORATE_TLS_CLIENT_CERT", "QUORATE_TLS_PEER_CERT", "QUORATE_TLS_PEER_CA"} <= set(o.env)
     authenticated = o.env.get("QUORATE_AUTH") == "true"
     if not (encrypted and authenticated) and o.env.get("QUORATE_INSECURE") != "true":
-        yield "neither secure nor said to be insecure: no node would start"
+        yield "TLS or authentication is missing and QUORATE_INSECURE is not set, so the nodes would refuse to start"
     calls = {"QUORATE_CA": encrypted, "QUORATE_USER": authenticated, "QUORATE_PASSWORD_FILE": authenticated}
     yield from (f"the preStop hook lacks {name}" for name, needed in calls.items() if needed and name not in o.env)
     if encrypted and authenticated and o.env.get("QUORATE_INSECURE"):
-        yield "secure, and said to be insecure"
+        yield "QUORATE_INSECURE is set although TLS and authentication are enabled"
 
 
 RULES = [
@@ -395,6 +396,6 @@ RULES = [
     stateful_set,
     hardening,
     certificates,
-    strangers,
+    peer_names,
     security,
 ]

@@ -1,7 +1,7 @@
-"""Renders the chart, and what kustomize has from the rendered objects: the chart is the one truth.
+"""Renders the Helm chart and generates deploy/kustomize from the result. The chart is the single source of truth.
 
-`variants()` are what is offered: each is a chart with values, and a directory for kustomize. The base is one of them as it is
-rendered; an overlay is the difference of another one from the base, as JSON patches (RFC 6902) and further objects.
+A variant is a set of chart values with a corresponding kustomize directory. The base contains the rendered objects of one
+variant. An overlay contains another variant's differences from the base: JSON patches (RFC 6902) and additional objects.
 """
 
 import copy
@@ -21,7 +21,7 @@ HEADER = "# Rendered from deploy/helm/quorate by `deploy/checks/run --write`: ch
 
 @dataclass
 class Variant:
-    """A chart with values, and where kustomize has the same."""
+    """A set of chart values and the kustomize directory that is generated from it."""
 
     directory: str
     files: list = field(default_factory=list)
@@ -39,7 +39,7 @@ class Variant:
 OWN_PASSWORD = {"auth": {"generateAdminPassword": False}}
 BASE = Variant("base", values={"insecure": True}, about="Three nodes, without encryption and authentication.")
 OVERLAYS = [
-    Variant("overlays/dev", ["values-dev.yaml"], about="Three small nodes, on one machine if need be."),
+    Variant("overlays/dev", ["values-dev.yaml"], about="Three small nodes that may share one machine."),
     Variant(
         "overlays/three-zones",
         ["values-three-zones.yaml"],
@@ -62,12 +62,12 @@ MONITORING = Variant(
 
 
 def variants():
-    """All of them, by directory."""
+    """Returns all variants, keyed by directory."""
     return {v.directory: v for v in [BASE, *OVERLAYS, MONITORING]}
 
 
 def merge(lower, upper):
-    """As Helm merges values: maps key by key, everything else is replaced."""
+    """Merges values as Helm does: maps are merged key by key, and all other values are replaced."""
     merged = copy.deepcopy(lower)
     for key, value in upper.items():
         both = isinstance(value, dict) and isinstance(merged.get(key), dict)
@@ -76,7 +76,7 @@ def merge(lower, upper):
 
 
 def helm(values):
-    """The objects of the chart with these values, in the order of their keys."""
+    """Renders the chart with these values. Returns the objects, indexed and sorted by `key`."""
     with helm_python.Chart.load(str(CHART)) as chart:
         texts = chart.render(values, name=RELEASE, namespace=NAMESPACE)
     found = {}
@@ -90,12 +90,12 @@ def helm(values):
 
 
 def key(item):
-    """What tells an object from all others."""
+    """Returns the unique key of a Kubernetes object."""
     return (item["kind"], item["metadata"]["name"], item["apiVersion"])
 
 
 class Dumper(yaml.SafeDumper):
-    """Texts of several lines stay readable; lists are indented below their key."""
+    """A YAML dumper that writes multi-line strings as blocks and indents lists below their key."""
 
     def increase_indent(self, flow=False, indentless=False):
         return super().increase_indent(flow, False)
@@ -113,17 +113,17 @@ Dumper.add_representer(str, _text)
 
 
 def dump(*documents):
-    """As text, one after the other."""
+    """Serializes the documents as one YAML stream."""
     return yaml.dump_all(documents, Dumper=Dumper, sort_keys=False, width=120)
 
 
 def escaped(part):
-    """A part of a JSON pointer (RFC 6901)."""
+    """Escapes one segment of a JSON pointer (RFC 6901)."""
     return str(part).replace("~", "~0").replace("/", "~1")
 
 
 def difference(old, new, path=""):
-    """Operations that make `new` of `old`."""
+    """Returns the JSON patch operations that turn `old` into `new`."""
     if old == new:
         return []
     if isinstance(old, dict) and isinstance(new, dict):
@@ -148,7 +148,7 @@ def _difference_of_maps(old, new, path):
 
 
 def files_of_base():
-    """The files of the base, by their path below deploy/kustomize."""
+    """Returns the contents of the base's files, keyed by their path below deploy/kustomize."""
     kustomization = {
         "apiVersion": "kustomize.config.k8s.io/v1beta1",
         "kind": "Kustomization",
@@ -165,13 +165,13 @@ def _about(variant):
 
 
 def files_of_overlay(variant, base):
-    """The files of an overlay: patches of what the base has, and what it has not."""
-    wanted = helm(variant.merged())
-    gone = [k for k in base if k not in wanted]
-    assert not gone, f"{variant.directory} lacks {gone}: an overlay adds and changes"
-    added = [item for k, item in wanted.items() if k not in base]
+    """Returns the files of an overlay: patches for objects of the base, and additional objects."""
+    expected = helm(variant.merged())
+    missing = [k for k in base if k not in expected]
+    assert not missing, f"{variant.directory} lacks {missing}: an overlay cannot remove objects"
+    added = [item for k, item in expected.items() if k not in base]
     files, patches = {}, []
-    for k, item in wanted.items():
+    for k, item in expected.items():
         ops = difference(base[k], item) if k in base else []
         if ops:
             name = f"patch-{k[0].lower()}-{k[1]}.yaml"
@@ -184,7 +184,7 @@ def files_of_overlay(variant, base):
         "kind": "Component" if component else "Kustomization",
         "resources": ([] if component else ["../../base"]) + (["resources.yaml"] if added else []),
     }
-    assert not (component and patches), "a component that patches would not go with every overlay"
+    assert not (component and patches), "a component must not have patches, because it has to work with every overlay"
     if patches:
         kustomization["patches"] = patches
     if added:
@@ -194,7 +194,7 @@ def files_of_overlay(variant, base):
 
 
 def files():
-    """Everything that lies in deploy/kustomize, by path."""
+    """Returns the expected contents of all files in deploy/kustomize, keyed by path."""
     base = helm(BASE.merged())
     found = files_of_base()
     for variant in [*OVERLAYS, MONITORING]:
@@ -203,19 +203,19 @@ def files():
 
 
 def write():
-    """Makes deploy/kustomize what it should be."""
-    wanted = files()
+    """Regenerates deploy/kustomize and deletes obsolete files."""
+    expected = files()
     for path in KUSTOMIZE.rglob("*.yaml"):
-        if str(path.relative_to(KUSTOMIZE)) not in wanted:
+        if str(path.relative_to(KUSTOMIZE)) not in expected:
             path.unlink()
-    for name, text in wanted.items():
+    for name, text in expected.items():
         path = KUSTOMIZE / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
 
 
 def dump_all(directory):
-    """Every variant as Helm renders it, one file each, for tools that read files."""
+    """Writes each rendered variant to its own file, as input for checkov."""
     for name, variant in variants().items():
         path = pathlib.Path(directory, f"{name.replace('/', '-')}.yaml")
         path.write_text(dump(*helm(variant.merged()).values()))

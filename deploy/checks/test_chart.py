@@ -8,7 +8,7 @@ import consistency
 import render
 import yaml
 from test_manifests import VERSIONS, rendered, schema_problem
-from test_settings import of_image, understood
+from test_settings import image_environment, effective_config
 
 README = (render.CHART / "README.md").read_text()
 EXAMPLES = [yaml.safe_load(text) for text in re.findall(r"```yaml\n(.*?)```", README, re.DOTALL)]
@@ -29,7 +29,7 @@ class ExternalClients(unittest.TestCase):
             self.assertIn({"ipBlock": {"cidr": "0.0.0.0/0"}}, rule["from"])
 
             config = o.named("ConfigMap", "quorate")["data"]["quorate.toml"]
-            address = understood(of_image() | o.environment(2), config)[2]["advertise"]["client"]
+            address = effective_config(image_environment() | o.environment(2), config)[2]["advertise"]["client"]
             host, _, port = address.rpartition(":")
             service = (o.named("Service", "quorate-2") or o.named("Service", "quorate"))["spec"]
             self.assertEqual(service["ports"][0].get("nodePort", service["ports"][0]["port"]), int(port))

@@ -1,7 +1,7 @@
-"""The image as it ships, where a Docker engine answers: three containers of it that may do nothing they need not.
+"""Runs a cluster of three containers with minimal privileges. Skipped if no Docker engine is available.
 
-The last stage of the Dockerfile is what ships, so that is what is built here, from the program that is there already; the stage
-that compiles it takes a registry and a quarter of an hour, and is built with `$QUORATE_IMAGE=build`.
+By default only the Dockerfile's final stage is built, from an existing binary. The build stage needs a registry and takes about
+15 minutes; set `QUORATE_IMAGE=build` to include it.
 """
 
 import json
@@ -20,19 +20,19 @@ import render
 
 DOCKERFILE = render.DEPLOY / "docker" / "Dockerfile"
 NODES = 3
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 def docker(*arguments, check=True):
-    # The builder of old is in every engine; the other one is a plugin. What is built here needs nothing of it.
+    # Use the legacy builder, which every engine has. BuildKit needs a plugin, and this build uses none of its features.
     environment = {"DOCKER_BUILDKIT": "0"} | os.environ
-    ended = subprocess.run(["docker", *arguments], capture_output=True, text=True, timeout=1800, env=environment)
-    if check and ended.returncode:
-        raise AssertionError(f"docker {' '.join(arguments)}: {ended.stderr}{ended.stdout}")
-    return ended
+    process = subprocess.run(["docker", *arguments], capture_output=True, text=True, timeout=1800, env=environment)
+    if check and process.returncode:
+        raise AssertionError(f"docker {' '.join(arguments)}: {process.stderr}{process.stdout}")
+    return process
 
 
-def engine_answers():
+def docker_available():
     if not shutil.which("docker"):
         return False
     try:
@@ -41,29 +41,29 @@ def engine_answers():
         return False
 
 
-def until(what, look):
-    """Waits until `look` finds something, and says what it saw last when it never does."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
+def wait_until(what, check):
+    """Polls `check` until it succeeds. On timeout, fails with the last observed state."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while True:
-        found, seen = look()
+        found, state = check()
         if found:
-            return seen
+            return state
         if time.monotonic() > deadline:
-            raise AssertionError(f"waited {PATIENCE_SECONDS} s for {what}; last: {seen}")
+            raise AssertionError(f"waited {TIMEOUT_SECONDS} s for {what}; last: {state}")
         time.sleep(0.2)
 
 
-def context(directory):
-    """A directory to build the last stage in: the program, what it is linked with if it is not static, and a Dockerfile."""
+def write_build_context(directory):
+    """Creates a build context for the final stage: the binary, its shared libraries if any, and a Dockerfile."""
     image = pathlib.Path(directory, "image")
     (image / "data").mkdir(parents=True)
     shutil.copy(binary.path(), image / "quorate")
     linked = subprocess.run(["ldd", binary.path()], capture_output=True, text=True).stdout
     libraries = re.findall(r"(/\S+)", linked)
     for library in libraries:
-        there = pathlib.Path(directory, "libraries" + library)
-        there.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(library, there)
+        destination = pathlib.Path(directory, "libraries" + library)
+        destination.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(library, destination)
     final = "FROM scratch\n" + DOCKERFILE.read_text().rpartition("\nFROM scratch\n")[2]
     if libraries:
         final = final.replace("FROM scratch\n", "FROM scratch\nCOPY libraries/ /\n", 1)
@@ -71,7 +71,7 @@ def context(directory):
     pathlib.Path(directory, "Dockerfile").write_text(text)
 
 
-@unittest.skipUnless(engine_answers(), "no Docker engine answers: the image was not built, no container ran")
+@unittest.skipUnless(docker_available(), "Docker is not available: the image was not built or run")
 class Image(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -81,7 +81,7 @@ class Image(unittest.TestCase):
             docker("build", "--quiet", "--file", str(DOCKERFILE), "--tag", cls.tag, str(render.DEPLOY.parent))
         else:
             with tempfile.TemporaryDirectory() as directory:
-                context(directory)
+                write_build_context(directory)
                 docker("build", "--quiet", "--tag", cls.tag, directory)
 
     def setUp(self):
@@ -96,13 +96,13 @@ class Image(unittest.TestCase):
         return f"{self.network}-{node}"
 
     def start(self, node, peers):
-        told = {
+        environment_vars = {
             "QUORATE_NODE": node,
             "QUORATE_PEERS": peers,
             "QUORATE_ADVERTISE_CLIENT": f"{self.name(node)}:7411",
             "QUORATE_INSECURE": "true",
         }
-        environment = [word for name, value in told.items() for word in ("--env", f"{name}={value}")]
+        environment = [word for name, value in environment_vars.items() for word in ("--env", f"{name}={value}")]
         limits = ["--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges:true", "--memory=512m"]
         name = self.name(node)
         docker("run", "--detach", "--name", name, "--network", self.network, *limits, *environment, self.tag)
@@ -113,12 +113,12 @@ class Image(unittest.TestCase):
         return state["Health"]["Status"] == "healthy", state
 
     def quorate(self, node, *arguments):
-        """A command of the program inside a container: there is no other one."""
+        """Runs `quorate` inside a container."""
         return docker("exec", self.name(node), "/quorate", *arguments, check=False)
 
-    def test_three_containers_form_a_cluster_and_stop_when_they_are_told(self):
+    def test_containers_form_a_cluster_and_stop_on_sigterm(self):
         for node in range(1, NODES + 1):
-            until(f"container {node} to be healthy", lambda node=node: self.health(node))
+            wait_until(f"container {node} to be healthy", lambda node=node: self.health(node))
         nodes = ["--nodes", ",".join(f"{self.name(n)}:7411" for n in range(1, NODES + 1))]
         created = self.quorate(1, "topic", "create", "orders", *nodes)
         self.assertEqual(created.returncode, 0, created.stderr)
@@ -129,15 +129,15 @@ class Image(unittest.TestCase):
         self.assertEqual(config["User"], "10001:10001")
         started = time.monotonic()
         docker("stop", "--time", "30", self.name(1))
-        took = time.monotonic() - started
+        elapsed = time.monotonic() - started
         code = json.loads(docker("inspect", self.name(1)).stdout)[0]["State"]["ExitCode"]
-        self.assertEqual(code, 0, "it was killed, or failed")
-        self.assertLess(took, 15, "SIGTERM was not heard")
+        self.assertEqual(code, 0, "the node was killed or failed")
+        self.assertLess(elapsed, 15, "the node did not react to SIGTERM")
 
-        again = self.quorate(2, "publish", "orders", "another", *nodes)
-        self.assertEqual(again.returncode, 0, f"two of three are a majority: {again.stderr}")
+        second_publish = self.quorate(2, "publish", "orders", "another", *nodes)
+        self.assertEqual(second_publish.returncode, 0, f"two of three are a majority: {second_publish.stderr}")
         docker("start", self.name(1))
-        until("the container that was stopped to be healthy again", lambda: self.health(1))
+        wait_until("the container that was stopped to be healthy again", lambda: self.health(1))
 
 
 if __name__ == "__main__":

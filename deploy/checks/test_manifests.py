@@ -1,4 +1,4 @@
-"""Chart and kustomize are the same, fit their schemas, and fit together."""
+"""Checks that kustomize and the chart produce the same objects, and that these are valid and consistent with each other."""
 
 import copy
 import json
@@ -14,7 +14,7 @@ import kubernetes_validate
 import render
 import yaml
 
-# The oldest one that the schemas know and the newest one: what is offered must be right in both.
+# The oldest and the newest Kubernetes version for which schemas are available. Objects must be valid in both.
 VERSIONS = ["1.31", kubernetes_validate.latest_version()]
 SCHEMAS = pathlib.Path(__file__).with_name("schemas")
 
@@ -25,7 +25,7 @@ def rendered(directory="base", **values):
 
 
 def schema_problem(item, version):
-    """Why an object does not fit its schema; one without a schema does not fit."""
+    """Returns an object's validation error, or None if it is valid. A missing schema counts as an error."""
     own = SCHEMAS / f"{item['kind'].lower()}.json"
     try:
         if own.exists():
@@ -40,35 +40,35 @@ def schema_problem(item, version):
 
 
 class Rendered(unittest.TestCase):
-    def test_committed_kustomize_is_what_the_chart_renders(self):
-        wanted = render.files()
-        there = {str(p.relative_to(render.KUSTOMIZE)) for p in render.KUSTOMIZE.rglob("*.yaml")}
-        self.assertEqual(there, set(wanted), "deploy/checks/run --write")
-        for name, text in wanted.items():
+    def test_committed_kustomize_files_are_up_to_date(self):
+        expected = render.files()
+        committed = {str(p.relative_to(render.KUSTOMIZE)) for p in render.KUSTOMIZE.rglob("*.yaml")}
+        self.assertEqual(committed, set(expected), "deploy/checks/run --write")
+        for name, text in expected.items():
             self.assertEqual((render.KUSTOMIZE / name).read_text(), text, f"{name}: deploy/checks/run --write")
 
-    def test_patches_of_the_overlays_make_what_the_chart_renders(self):
+    def test_patched_overlays_match_the_chart(self):
         for variant in [render.BASE, *render.OVERLAYS]:
             with self.subTest(variant.directory):
-                self.assertEqual(built_here(variant), render.helm(variant.merged()))
+                self.assertEqual(build_without_kustomize(variant), render.helm(variant.merged()))
 
-    def test_kubectl_kustomize_builds_what_the_chart_renders(self):
+    def test_kubectl_kustomize_output_matches_the_chart(self):
         if not shutil.which("kubectl"):
-            self.skipTest("kubectl is not installed: the overlays were built by the checks alone")
+            self.skipTest("kubectl is not installed: the overlays were not built with the real kustomize")
         for variant in [render.BASE, *render.OVERLAYS]:
             with self.subTest(variant.directory):
                 built = kubectl_kustomize(render.KUSTOMIZE / variant.directory)
                 self.assertEqual(built, render.helm(variant.merged()))
-        with self.subTest("a component goes with an overlay"), tempfile.TemporaryDirectory() as directory:
+        with self.subTest("the component works with an overlay"), tempfile.TemporaryDirectory() as directory:
             shutil.copytree(render.KUSTOMIZE, directory, dirs_exist_ok=True)
             mine = pathlib.Path(directory, "mine")
             mine.mkdir()
             text = "resources: [../overlays/dev]\ncomponents: [../components/monitoring]\n"
             (mine / "kustomization.yaml").write_text(text)
-            wanted = rendered("overlays/dev", monitoring={"enabled": True})
-            self.assertEqual(kubectl_kustomize(mine), wanted)
+            expected = rendered("overlays/dev", monitoring={"enabled": True})
+            self.assertEqual(kubectl_kustomize(mine), expected)
 
-    def test_helm_finds_nothing_to_complain_of(self):
+    def test_helm_lint_passes(self):
         import helm_python
 
         for variant in render.variants().values():
@@ -77,8 +77,8 @@ class Rendered(unittest.TestCase):
             self.assertEqual(bad, [])
 
 
-def built_here(variant):
-    """What kustomize makes of the committed files, without kustomize."""
+def build_without_kustomize(variant):
+    """Builds a variant from the committed files with a minimal reimplementation of kustomize."""
     directory = render.KUSTOMIZE / variant.directory
     kustomization = yaml.safe_load((directory / "kustomization.yaml").read_text())
     items = []
@@ -87,15 +87,15 @@ def built_here(variant):
         path = path / "resources.yaml" if path.is_dir() else path
         items += list(yaml.safe_load_all(path.read_text()))
     for patch in kustomization.get("patches", []):
-        wanted = (patch["target"]["kind"], patch["target"]["name"])
-        [target] = [i for i in items if (i["kind"], i["metadata"]["name"]) == wanted]
+        expected = (patch["target"]["kind"], patch["target"]["name"])
+        [target] = [i for i in items if (i["kind"], i["metadata"]["name"]) == expected]
         for op in yaml.safe_load((directory / patch["path"]).read_text()):
             apply(target, op)
     return dict(sorted((render.key(i), i) for i in items))
 
 
 def apply(target, op):
-    """One operation of a JSON patch (RFC 6902), of those that `render.difference` makes."""
+    """Applies one JSON patch operation (RFC 6902). Supports only the operations that `render.difference` produces."""
     *path, last = [p.replace("~1", "/").replace("~0", "~") for p in op["path"].split("/")[1:]]
     for part in path:
         target = target[int(part)] if isinstance(target, list) else target[part]
@@ -113,14 +113,14 @@ def kubectl_kustomize(directory):
 
 
 class Schemas(unittest.TestCase):
-    def test_every_object_fits_its_schema(self):
+    def test_every_object_is_valid(self):
         for directory in render.variants():
             for item in rendered(directory).values():
                 for version in VERSIONS:
                     with self.subTest(directory, item=render.key(item), version=version):
                         self.assertIsNone(schema_problem(item, version))
 
-    def test_what_schemas_should_find_is_found(self):
+    def test_invalid_objects_are_rejected(self):
         objects = rendered("overlays/tls")
         item = lambda kind: copy.deepcopy(next(o for k, o in objects.items() if k[0] == kind))  # noqa: E731
         typo = item("StatefulSet")
@@ -135,12 +135,12 @@ class Schemas(unittest.TestCase):
 
 
 class Consistency(unittest.TestCase):
-    def test_objects_of_every_variant_fit_together(self):
+    def test_every_variant_is_consistent(self):
         for directory in render.variants():
             with self.subTest(directory):
                 self.assertEqual(consistency.problems(rendered(directory).values()), [])
 
-    def test_first_nodes_are_all_nodes_unless_the_cluster_was_scaled(self):
+    def test_peer_list_contains_only_the_initial_nodes(self):
         for directory in render.variants():
             objects = consistency.Objects(rendered(directory).values())
             listed = objects.environment(0)["QUORATE_PEERS"].split(",")
@@ -148,13 +148,13 @@ class Consistency(unittest.TestCase):
         scaled = rendered("overlays/tls", replicas=5)
         self.assertEqual(consistency.problems(scaled.values()), [])
         listed = consistency.Objects(scaled.values()).environment(4)["QUORATE_PEERS"].split(",")
-        self.assertEqual(len(listed), 3, "the list is that of the first installation, for ever")
+        self.assertEqual(len(listed), 3, "scaling must not change the initial list of peers")
 
-    def test_another_name_and_more_of_everything_fits_together(self):
+    def test_renamed_five_node_cluster_is_consistent(self):
         values = {"nameOverride": "orders", "firstNodes": 5, "replicas": 5, "clusterDomain": "cluster.local"}
         self.assertEqual(consistency.problems(rendered("overlays/three-zones-tls", **values).values()), [])
 
-    def test_a_changed_setting_restarts_the_pods_and_nothing_else_does(self):
+    def test_config_checksum_changes_with_settings_but_not_replicas(self):
         def checksum(**values):
             template = consistency.Objects(rendered("base", **values).values()).template
             return template["metadata"]["annotations"]["checksum/config"]
@@ -162,7 +162,7 @@ class Consistency(unittest.TestCase):
         self.assertNotEqual(checksum(), checksum(config={"limits": {"session_timeout_ms": 5000}}))
         self.assertEqual(checksum(), checksum(replicas=5))
 
-    def test_zones_and_machines_are_kept_apart_where_that_is_asked_for(self):
+    def test_zone_spread_and_anti_affinity_follow_the_values(self):
         def spread(directory):
             pod = consistency.Objects(rendered(directory).values()).pod
             [constraint] = pod["topologySpreadConstraints"]
@@ -174,11 +174,11 @@ class Consistency(unittest.TestCase):
         self.assertEqual(spread("base"), ("ScheduleAnyway", required))
         self.assertEqual(spread("overlays/dev"), ("ScheduleAnyway", preferred))
 
-    def test_values_that_cannot_work_are_refused(self):
+    def test_invalid_values_are_rejected(self):
         refused = {
             "insecure": {"insecure": False},
-            "half secure": {"insecure": False, "tls": {"enabled": True}},
-            "certificates of clients that nobody looks at": {"tls": {"enabled": True, "clientCertificates": True}},
+            "TLS without authentication": {"insecure": False, "tls": {"enabled": True}},
+            "client certificates without authentication": {"tls": {"enabled": True, "clientCertificates": True}},
             "even": {"firstNodes": 2},
             "too few": {"replicas": 2},
             "typo": {"replica": 3},
@@ -189,19 +189,19 @@ class Consistency(unittest.TestCase):
                 rendered("base", **values)
 
 
-class Planted(unittest.TestCase):
-    """A check that cannot fail checks nothing: each rule finds what is planted for it."""
+class PlantedFaults(unittest.TestCase):
+    """Tests the consistency rules themselves: each rule must detect a fault that is planted for it."""
 
     def setUp(self):
         values = {"monitoring": {"enabled": True}}
         self.objects = copy.deepcopy(list(rendered("overlays/three-zones-tls", **values).values()))
         self.o = consistency.Objects(self.objects)
 
-    def finds(self, rule):
+    def assert_detected(self, rule):
         found = {problem.partition(":")[0] for problem in consistency.problems(self.objects)}
         self.assertIn(rule.__name__, found)
 
-    def test_faults_are_found(self):
+    def test_each_rule_detects_its_fault(self):
         c = consistency
         faults = {
             c.selectors: lambda o: o.named("Service", "quorate")["spec"]["selector"].update(x="y"),
@@ -220,7 +220,7 @@ class Planted(unittest.TestCase):
             c.stateful_set: lambda o: o.set["spec"].update(podManagementPolicy="OrderedReady"),
             c.hardening: lambda o: o.container["securityContext"].update(readOnlyRootFilesystem=False),
             c.certificates: lambda o: o.named("Certificate", "quorate-client")["spec"].update(ipAddresses=[]),
-            c.strangers: lambda o: next(e for e in o.container["env"] if "PEER_NAMES" in e["name"]).update(name="X"),
+            c.peer_names: lambda o: next(e for e in o.container["env"] if "PEER_NAMES" in e["name"]).update(name="X"),
             c.security: lambda o: o.container["env"].append({"name": "QUORATE_INSECURE", "value": "true"}),
         }
         self.assertEqual(set(faults), set(c.RULES), "every rule has a fault planted for it")
@@ -229,7 +229,7 @@ class Planted(unittest.TestCase):
                 self.setUp()
                 self.o.objects_remove = self.remove
                 plant(self.o)
-                self.finds(rule)
+                self.assert_detected(rule)
 
     def remove(self, kind, name):
         self.objects[:] = [o for o in self.objects if (o["kind"], o["metadata"]["name"]) != (kind, name)]

@@ -1,4 +1,4 @@
-"""What deploy/ tells the program is what the program understands."""
+"""Checks that the binary accepts every setting, flag and command that the files in deploy/ use."""
 
 import configparser
 import pathlib
@@ -15,7 +15,7 @@ import render
 import yaml
 
 ROOT = render.DEPLOY.parent
-EVERYTHING = {
+ALL_FEATURES = {
     "insecure": False,
     "replicas": 5,
     "tls": {"enabled": True, "clientCertificates": True},
@@ -23,20 +23,20 @@ EVERYTHING = {
 }
 
 
-def understood(environment, config=None, arguments=()):
-    """What `quorate serve` makes of settings, as the file that it prints; with everything that it complained of."""
+def effective_config(environment, config=None, arguments=()):
+    """Runs `quorate serve --print-config`. Returns the exit status, the warnings and errors, and the effective configuration."""
     with tempfile.TemporaryDirectory() as directory:
         if config is not None:
             file = pathlib.Path(directory, "quorate.toml")
             file.write_text(config)
             arguments = [*arguments, "--config", str(file)]
-        status, said = binary.run("serve", "--print-config", *arguments, environment=environment)
-    complaints = [line for line in said.splitlines() if line.startswith(("warning:", "error:"))]
-    return status, complaints, tomllib.loads(said) if status == 0 and not complaints else said
+        status, output = binary.run("serve", "--print-config", *arguments, environment=environment)
+    errors = [line for line in output.splitlines() if line.startswith(("warning:", "error:"))]
+    return status, errors, tomllib.loads(output) if status == 0 and not errors else output
 
 
-def of_image():
-    """The environment that every container has from its image."""
+def image_environment():
+    """Returns the environment variables that the Dockerfile sets."""
     return dict(re.findall(r"\b(QUORATE_\w+)=(\S+)", (render.DEPLOY / "docker" / "Dockerfile").read_text()))
 
 
@@ -44,23 +44,23 @@ class Kubernetes(unittest.TestCase):
     def variants(self):
         for directory, variant in render.variants().items():
             yield directory, consistency.Objects(render.helm(variant.merged()).values())
-        everything = render.merge(render.variants()["overlays/three-zones-tls"].merged(), EVERYTHING)
+        everything = render.merge(render.variants()["overlays/three-zones-tls"].merged(), ALL_FEATURES)
         yield "everything", consistency.Objects(render.helm(everything).values())
 
-    def test_every_pod_understands_its_settings(self):
+    def test_settings_of_every_pod_are_valid(self):
         for directory, objects in self.variants():
             config = objects.named("ConfigMap", objects.name)["data"]["quorate.toml"]
             first = len(objects.environment(0)["QUORATE_PEERS"].split(","))
             for ordinal in range(objects.set["spec"]["replicas"]):
                 with self.subTest(directory, ordinal=ordinal):
                     # Before Kubernetes 1.35 a pod does not know its zone.
-                    told = of_image() | objects.environment(ordinal, zone="a" if ordinal else "")
-                    status, complaints, printed = understood(told, config)
-                    self.assertEqual((status, complaints), (0, []), printed)
+                    environment_vars = image_environment() | objects.environment(ordinal, zone="a" if ordinal else "")
+                    status, errors, printed = effective_config(environment_vars, config)
+                    self.assertEqual((status, errors), (0, []), printed)
                     self.assertEqual(printed["node"], ordinal + 1)
                     self.assertEqual(len(printed["peers"]), first)
                     self.assertEqual(printed["listen"], objects.config()["listen"])
-                    self.assertEqual(printed["advertise"]["client"], told["QUORATE_ADVERTISE_CLIENT"])
+                    self.assertEqual(printed["advertise"]["client"], environment_vars["QUORATE_ADVERTISE_CLIENT"])
 
     def test_every_variable_is_a_setting(self):
         for directory, objects in self.variants():
@@ -68,41 +68,41 @@ class Kubernetes(unittest.TestCase):
             with self.subTest(directory):
                 self.assertEqual(named - binary.settings(), set())
 
-    def test_the_hook_is_a_command(self):
+    def test_prestop_hook_is_a_valid_command(self):
         for directory, objects in self.variants():
             with self.subTest(directory):
                 assert_command(self, consistency.drain(objects)[1:])
 
-    def test_pages_that_are_probed_are_served(self):
+    def test_probed_http_paths_exist(self):
         served = (ROOT / "crates" / "node" / "src" / "rpc" / "http.rs").read_text()
         for page in [*consistency.PROBES.values(), "/metrics"]:
             self.assertIn(f'.route("{page}"', served)
 
-    def test_stop_is_as_short_as_the_checks_believe(self):
+    def test_shutdown_timeout_is_within_stop_seconds(self):
         serve = (ROOT / "crates" / "cli" / "src" / "commands" / "serve.rs").read_text()
         stop = re.search(r"STOP_WITHIN: Duration = Duration::from_millis\(([\d_]+)\)", serve)
         self.assertLessEqual(int(stop[1].replace("_", "")), consistency.STOP_SECONDS * 1000)
 
 
 def assert_command(case, words):
-    """The program knows the command and its flags: it would show its help."""
-    status, said = binary.run(*words, "--help")
-    case.assertEqual(status, 0, f"quorate {' '.join(words)}: {said}")
+    """Asserts that the binary accepts a command and its flags, by running it with --help."""
+    status, output = binary.run(*words, "--help")
+    case.assertEqual(status, 0, f"quorate {' '.join(words)}: {output}")
 
 
 class Machines(unittest.TestCase):
-    def test_the_example_file_is_understood(self):
+    def test_example_config_is_valid(self):
         text = (render.DEPLOY / "quorate.toml").read_text()
-        status, complaints, printed = understood({}, text)
-        self.assertEqual((status, complaints), (0, []), printed)
+        status, errors, printed = effective_config({}, text)
+        self.assertEqual((status, errors), (0, []), printed)
 
-    def test_every_file_that_the_example_names_is_made_in_the_documents(self):
+    def test_security_guide_installs_every_file_of_the_example_config(self):
         named = re.findall(r'"(/etc/quorate/[^"]+)"', (render.DEPLOY / "quorate.toml").read_text())
-        steps = (ROOT / "docs" / "security.md").read_text()
+        steps = (ROOT / "docs" / "operations" / "security.md").read_text()
         installed = re.findall(r"^install -m 640 -g quorate (.+) (\S+)$", steps, re.MULTILINE)
-        self.assertEqual(set(named), {f"{place}/{file}" for files, place in installed for file in files.split()})
+        self.assertEqual(set(named), {f"{directory}/{file}" for files, directory in installed for file in files.split()})
 
-    def test_systemd_understands_the_unit(self):
+    def test_systemd_unit_is_valid(self):
         if not shutil.which("systemd-analyze"):
             self.skipTest("systemd-analyze is not installed: the unit was not verified")
         text = (render.DEPLOY / "systemd" / "quorate.service").read_text()
@@ -111,10 +111,10 @@ class Machines(unittest.TestCase):
             unit.write_text(text.replace("/usr/local/bin/quorate", binary.path()))
             command = ["systemd-analyze", "verify", "--recursive-errors=no", str(unit)]
             verified = subprocess.run(command, capture_output=True, text=True)
-        complaints = [line for line in verified.stderr.splitlines() if "quorate" in line]
-        self.assertEqual((verified.returncode, complaints), (0, []))
+        errors = [line for line in verified.stderr.splitlines() if "quorate" in line]
+        self.assertEqual((verified.returncode, errors), (0, []))
 
-    def test_the_unit_starts_what_is_there_and_gives_it_time(self):
+    def test_unit_has_a_valid_command_and_a_sufficient_stop_timeout(self):
         text = (render.DEPLOY / "systemd" / "quorate.service").read_text()
         unit = configparser.ConfigParser(strict=False, interpolation=None)
         unit.optionxform = str
@@ -125,7 +125,7 @@ class Machines(unittest.TestCase):
         assert_command(self, arguments)
         self.assertGreater(int(service["TimeoutStopSec"].rstrip("s")), consistency.STOP_SECONDS)
 
-    def test_the_installation_names_files_that_are_there(self):
+    def test_paths_in_the_readme_exist(self):
         text = (render.DEPLOY / "README.md").read_text()
         for path in re.findall(r"\bdeploy/[\w./-]+\b", text):
             self.assertTrue((ROOT / path).exists(), path)
@@ -138,22 +138,22 @@ class Containers(unittest.TestCase):
         self.services = yaml.safe_load((docker / "compose.yaml").read_text())["services"]
 
     def environment(self, service):
-        return of_image() | {n: str(v) for n, v in service.get("environment", {}).items()}
+        return image_environment() | {n: str(v) for n, v in service.get("environment", {}).items()}
 
-    def test_compose_nodes_understand_their_settings_and_know_each_other(self):
+    def test_compose_nodes_have_valid_settings_and_the_same_peers(self):
         lists = set()
         for number, (name, service) in enumerate(self.services.items(), start=1):
-            told = self.environment(service)
-            self.assertEqual(set(told) - binary.settings(), set())
-            status, complaints, printed = understood(told)
-            self.assertEqual((status, complaints), (0, []), printed)
+            environment_vars = self.environment(service)
+            self.assertEqual(set(environment_vars) - binary.settings(), set())
+            status, errors, printed = effective_config(environment_vars)
+            self.assertEqual((status, errors), (0, []), printed)
             self.assertEqual(printed["node"], number)
             self.assertIn(f"{number}={name}:7421", printed["peers"])
             lists.add(tuple(printed["peers"]))
-        self.assertEqual(len(lists), 1, "the same list for all")
+        self.assertEqual(len(lists), 1, "all nodes must have the same list of peers")
         self.assertEqual(len(lists.pop()), len(self.services))
 
-    def test_compose_nodes_may_do_no_more_than_they_must(self):
+    def test_compose_nodes_have_minimal_privileges(self):
         volumes = []
         for name, service in self.services.items():
             with self.subTest(name):
@@ -164,11 +164,11 @@ class Containers(unittest.TestCase):
                 for port in service["ports"]:
                     self.assertTrue(port.startswith("127.0.0.1:"), f"{port} is open to the network")
             volumes += service["volumes"]
-        self.assertEqual(len(volumes), len(set(volumes)), "a directory belongs to one node")
+        self.assertEqual(len(volumes), len(set(volumes)), "nodes must not share a volume")
 
-    def test_image_runs_the_program_as_nobody_and_asks_it_for_its_health(self):
+    def test_image_runs_as_non_root_and_has_a_health_check(self):
         final = self.dockerfile.rpartition("\nFROM ")[2]
-        self.assertTrue(final.startswith("scratch"), "nothing but the program is in the image")
+        self.assertTrue(final.startswith("scratch"), "the image must contain only the binary")
         self.assertRegex(final, r"\nUSER 10001:10001\n")
         health = re.search(r'HEALTHCHECK .*\\?\n?.*CMD \["/quorate", (.*)\]', final)
         assert_command(self, re.findall(r'"([^"]*)"', health[1]))
@@ -179,9 +179,10 @@ class Containers(unittest.TestCase):
 
 
 class Documents(unittest.TestCase):
-    def test_commands_that_are_named_exist(self):
+    def test_documented_commands_exist(self):
         chart = [render.CHART / "README.md", render.CHART / "templates" / "NOTES.txt"]
-        for document in [render.DEPLOY / "README.md", ROOT / "docs" / "alerts.md", *chart]:
+        guide = [ROOT / "docs" / "operations" / name for name in ["alerts.md", "install.md", "monitoring.md"]]
+        for document in [render.DEPLOY / "README.md", *guide, *chart]:
             named = re.findall(r"(?:`| /)quorate\s([a-z][a-z-]*(?:\s[a-z][a-z-]*)?)", document.read_text())
             self.assertTrue(named or document.name == "README.md", document)
             for command in sorted(set(named)):

@@ -33,7 +33,7 @@ def build_command(path):
 
 
 class Static(unittest.TestCase):
-    def test_documented_command_is_that_of_the_image(self):
+    def test_readme_and_dockerfile_use_the_same_build_command(self):
         documented = build_command(render.DEPLOY / "README.md")
         self.assertEqual(documented, build_command(render.DEPLOY / "docker" / "Dockerfile"))
         self.assertIn("+crt-static", " ".join(documented))

@@ -1,11 +1,11 @@
-# The image: one static program and an empty directory for its data. From the top of the repository:
+# The image contains one static binary and an empty data directory. Build it from the root of the repository:
 #
 #   docker build -f deploy/docker/Dockerfile -t quorate:0.1.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-# Static by glibc, not by musl: its allocator does not stand in the way of many threads, and the names of the others are
-# resolved in an empty image all the same (files and dns are part of it since 2.34).
+# Link statically against glibc rather than musl, whose allocator scales poorly with many threads. Host names still resolve in an
+# empty image, because glibc has the `files` and `dns` backends built in since 2.34.
 RUN target="$(rustc -vV | sed -n 's/^host: //p')" \
     && cargo build --profile dist --locked --package quorate-cli --target "$target" \
         --config 'build.rustflags=["-Ctarget-feature=+crt-static"]' \
@@ -27,7 +27,7 @@ USER 10001:10001
 VOLUME /var/lib/quorate
 EXPOSE 7411 7421 7431
 STOPSIGNAL SIGTERM
-# There is no shell and no curl: the program asks its own http port whether it serves.
+# The image has no shell or curl, so the binary itself queries the node's HTTP port.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=60s --retries=3 CMD ["/quorate", "health"]
 ENTRYPOINT ["/quorate"]
 CMD ["serve"]

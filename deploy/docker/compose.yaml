@@ -1,4 +1,4 @@
-# Three nodes on one machine, to try it out: encrypted and authenticated they are not, so that only this machine reaches them.
+# A three-node trial cluster on one machine. It has no TLS or authentication, so its ports are published only on localhost.
 #
 #   docker compose -f deploy/docker/compose.yaml up --build --detach
 #   quorate cluster status
@@ -20,7 +20,7 @@ services:
   quorate-1:
     <<: *node
     environment: { <<: *environment, QUORATE_NODE: 1, QUORATE_ADVERTISE_CLIENT: "quorate-1:7411" }
-    # Where the command line looks by default: 7411, 7412 and 7413.
+    # The `quorate` command connects to ports 7411, 7412 and 7413 by default.
     ports: ["127.0.0.1:7411:7411", "127.0.0.1:7431:7431"]
     volumes: ["data-1:/var/lib/quorate"]
   quorate-2:

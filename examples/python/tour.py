@@ -1,4 +1,4 @@
-"""Publishes three messages and consumes them, on stubs generated from proto/. See README.md."""
+"""Publishes three messages and consumes them, using stubs generated from proto/. See README.md."""
 
 import queue
 import sys
@@ -25,7 +25,7 @@ with grpc.insecure_channel(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7411
     attach = consumer_pb2.Attach(subscription=SUBSCRIPTION, credit=10)
     requests.put(consumer_pb2.ConsumeRequest(attach=attach))
     settled = 0
-    # Putting None ends our side of the stream: what was sent before is settled first.
+    # Putting None on the queue closes the request stream. The node first processes the settlements that were already sent.
     for response in consumer_pb2_grpc.ConsumerStub(channel).Consume(iter(requests.get, None)):
         for delivery in response.deliveries.deliveries:
             first, count = delivery.first_position, len(delivery.run.messages)

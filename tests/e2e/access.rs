@@ -1,6 +1,8 @@
-//! Who may do what, and who is told that they may not.
+//! Tests authentication (passwords, tokens, certificates) and authorisation (roles).
+//!
+//! `admin` is the initial user, with all permissions. `clerk` is a user whose permissions each test chooses.
 
-use crate::harness::{Authority, Cluster, run, until};
+use crate::harness::{Authority, Cluster, run, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use futures::stream;
 use quorate_client::v1::admin_client::AdminClient;
@@ -17,25 +19,28 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
 
-const ADMIN: &str = "a-password-of-the-admin";
-pub const CLERK: &str = "a-password-of-the-clerk";
+const ADMIN_PASSWORD: &str = "a-password-of-the-admin";
+pub const CLERK_PASSWORD: &str = "a-password-of-the-clerk";
 
-/// A cluster where clients say who they are; its own clients are the admin.
-pub async fn start(nodes: usize, more: impl Fn(&Path) -> Result<Vec<String>>) -> Result<Cluster> {
+/// Starts a cluster that requires authentication. The clients that it creates log in as `admin`.
+pub async fn start_with_auth(
+    nodes: usize,
+    extra_arguments: impl Fn(&Path) -> Result<Vec<String>>,
+) -> Result<Cluster> {
     let mut cluster = Cluster::new(nodes)?;
     let file = cluster.directory()?.join("admin.txt");
-    std::fs::write(&file, format!("{ADMIN}\n"))?;
+    std::fs::write(&file, format!("{ADMIN_PASSWORD}\n"))?;
     let mut arguments = vec!["--auth".to_owned(), format!("--auth-admin-password-file={}", file.display())];
     arguments.extend(peer_tls(cluster.directory()?)?);
-    arguments.extend(more(cluster.directory()?)?);
-    cluster.options.credentials = Some(Credentials::password("admin", ADMIN)?);
+    arguments.extend(extra_arguments(cluster.directory()?)?);
+    cluster.options.credentials = Some(Credentials::password("admin", ADMIN_PASSWORD)?);
     for node in &mut cluster.nodes {
         node.arguments.clone_from(&arguments);
         node.start()?;
     }
     cluster.wait_ready().await?;
     let admin = cluster.client(0)?;
-    until("the first user", async || Ok(admin.who_am_i().await?)).await?;
+    wait_until("the admin user to exist", async || Ok(admin.who_am_i().await?)).await?;
     Ok(cluster)
 }
 
@@ -47,7 +52,7 @@ fn peer_tls(directory: &Path) -> Result<Vec<String>> {
     Ok(files.iter().map(|(what, path)| format!("--tls-peer-{what}={}", path.display())).collect())
 }
 
-pub fn nothing_more(_: &Path) -> Result<Vec<String>> {
+pub fn no_extra_arguments(_: &Path) -> Result<Vec<String>> {
     Ok(Vec::new())
 }
 
@@ -57,16 +62,17 @@ impl Cluster {
         Ok(Client::new(&addresses, ClientOptions { credentials, ..self.options.clone() })?)
     }
 
-    /// A user clerk with a role of its own, as whom the client comes; known to all nodes.
-    pub async fn clerk(&self, grants: &[(&[&str], &str)]) -> Result<Client> {
+    /// Creates the user `clerk` with a role that has these grants, and waits until all nodes know the user. Returns a
+    /// client that logs in as `clerk`.
+    pub async fn create_clerk(&self, grants: &[(&[&str], &str)]) -> Result<Client> {
         let admin = self.client(0)?;
         admin.put_role("clerk", grants.iter().map(grant).collect()).await?;
-        admin.create_user("clerk", Some(CLERK), &["clerk".to_owned()]).await?;
-        let clerk = Credentials::password("clerk", CLERK)?;
+        admin.create_user("clerk", Some(CLERK_PASSWORD), &["clerk".to_owned()]).await?;
+        let clerk = Credentials::password("clerk", CLERK_PASSWORD)?;
         for node in 0..self.nodes.len() {
             let options = ClientOptions { credentials: Some(clerk.clone()), ..self.options.clone() };
             let client = Client::new(&[self.nodes[node].address()], options)?;
-            until("the clerk to be known", async || {
+            wait_until("the node to know the clerk", async || {
                 let me = client.who_am_i().await?;
                 ensure!(me.roles == ["clerk"], "{me:?}");
                 Ok(())
@@ -79,78 +85,81 @@ impl Cluster {
 
 fn grant((permissions, names): &(&[&str], &str)) -> v1::Grant {
     let permissions = permissions.iter().map(|&p| p.to_owned()).collect();
-    v1::Grant { permissions, namespace: "default".to_owned(), names: (*names).to_owned() }
+    v1::Grant { permissions, namespace: "default".to_owned(), name_filter: (*names).to_owned() }
 }
 
-pub trait Outcome {
-    fn refusal(self) -> Result<Refusal>;
+pub trait IntoRefusal {
+    fn into_refusal(self) -> Result<Refusal>;
 }
 
-impl<T> Outcome for Result<T, CallError> {
-    fn refusal(self) -> Result<Refusal> {
-        match self.err().context("it was done")? {
+impl<T> IntoRefusal for Result<T, CallError> {
+    fn into_refusal(self) -> Result<Refusal> {
+        match self.err().context("the operation succeeded")? {
             CallError::Refused(refusal) => Ok(refusal),
             error => Err(error.into()),
         }
     }
 }
 
-impl<T> Outcome for Result<T, PublishError> {
-    fn refusal(self) -> Result<Refusal> {
-        match self.err().context("it was done")? {
+impl<T> IntoRefusal for Result<T, PublishError> {
+    fn into_refusal(self) -> Result<Refusal> {
+        match self.err().context("the operation succeeded")? {
             PublishError::Refused(refusal) => Ok(refusal),
             error => Err(error.into()),
         }
     }
 }
 
-impl<T> Outcome for Result<T, ConsumeError> {
-    fn refusal(self) -> Result<Refusal> {
-        match self.err().context("it was done")? {
+impl<T> IntoRefusal for Result<T, ConsumeError> {
+    fn into_refusal(self) -> Result<Refusal> {
+        match self.err().context("the operation succeeded")? {
             ConsumeError::Refused(refusal) => Ok(refusal),
             error => Err(error.into()),
         }
     }
 }
 
-pub fn expect(reason: Reason, outcome: impl Outcome) -> Result<()> {
-    let refusal = outcome.refusal().with_context(|| format!("{reason} was expected"))?;
-    ensure!(refusal.reason == reason, "{reason} was expected, not {refusal}");
+pub fn expect_refusal(reason: Reason, outcome: impl IntoRefusal) -> Result<()> {
+    let refusal = outcome.into_refusal().with_context(|| format!("expected {reason}"))?;
+    ensure!(refusal.reason == reason, "expected {reason}, got {refusal}");
     Ok(())
 }
 
-async fn published(client: &Client, topic: &str) -> Result<(), PublishError> {
+async fn publish_one(client: &Client, topic: &str) -> Result<(), PublishError> {
     let publisher = client.publisher(PublisherOptions::default());
     publisher.send(topic, Message::new("x")).await?.await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_cannot_say_who_they_are_may_do_nothing() -> Result<()> {
-    let mut cluster = start(3, nothing_more).await?;
-    cluster.topic("orders").await?;
-    let strangers = [
+async fn unauthenticated_clients_are_refused() -> Result<()> {
+    let mut cluster = start_with_auth(3, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let invalid_credentials = [
         None,
         Some(Credentials::password("admin", "a-wrong-password")?),
-        Some(Credentials::password("nobody", ADMIN)?),
+        Some(Credentials::password("nobody", ADMIN_PASSWORD)?),
         Some(Credentials::token("a.b.c")?),
     ];
-    for stranger in strangers {
-        let client = cluster.client_as(stranger)?;
+    for credentials in invalid_credentials {
+        let client = cluster.client_as(credentials)?;
         let reason = Reason::Unauthenticated;
-        expect(reason, client.status().await)?;
-        expect(reason, client.who_am_i().await)?;
-        expect(reason, client.create_topic("bills", v1::TopicConfig::default()).await)?;
-        expect(reason, client.users().await)?;
-        expect(reason, published(&client, "orders").await)?;
-        expect(reason, client.consume("orders", ConsumerOptions::default()).await)?;
-        expect(reason, client.read("orders", ReadOptions::default()).next().await.context("an answer")?)?;
+        expect_refusal(reason, client.status().await)?;
+        expect_refusal(reason, client.who_am_i().await)?;
+        expect_refusal(reason, client.create_topic("bills", v1::TopicConfig::default()).await)?;
+        expect_refusal(reason, client.users().await)?;
+        expect_refusal(reason, publish_one(&client, "orders").await)?;
+        expect_refusal(reason, client.consume("orders", ConsumerOptions::default()).await)?;
+        expect_refusal(
+            reason,
+            client.read("orders", ReadOptions::default()).next().await.context("no response")?,
+        )?;
     }
-    // Whoever looks after processes needs no credentials.
+    // Health checks need no credentials.
     for node in &cluster.nodes {
         let channel = cluster.options.connect.channel(&node.address(), &cluster.options.channel)?;
         quorate_wire::ping(channel).await?;
     }
-    // Users are on the disks of a majority.
+    // Users are stored durably, so they survive a restart of every node.
     for node in &mut cluster.nodes {
         node.kill().await?;
         node.start()?;
@@ -161,8 +170,8 @@ async fn whoever_cannot_say_who_they_are_may_do_nothing() -> Result<()> {
     cluster.finish().await
 }
 
-/// A request as no client of ours makes it. `credentials`: in base64.
-fn said_by<T>(credentials: &'static str, message: T) -> tonic::Request<T> {
+/// Builds a raw request, bypassing the client library. `credentials` is the value of the `authorization` header.
+fn request_as<T>(credentials: &'static str, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert("authorization", MetadataValue::from_static(credentials));
     request
@@ -170,23 +179,23 @@ fn said_by<T>(credentials: &'static str, message: T) -> tonic::Request<T> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn whoever_may_do_nothing_in_a_namespace_does_not_use_up_the_numbers_of_its_sessions() -> Result<()> {
-    let cluster = start(1, nothing_more).await?;
+async fn unauthorised_user_cannot_use_up_sequence_numbers_of_a_session() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
     cluster.client(0)?.create_namespace("shop", 1).await?;
-    cluster.clerk(&[(&["publish"], "#")]).await?;
+    cluster.create_clerk(&[(&["publish"], "#")]).await?;
     let admin = "Basic YWRtaW46YS1wYXNzd29yZC1vZi10aGUtYWRtaW4=";
     let clerk = "Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=";
     let mut publisher = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
     let namespace = "shop".to_owned();
     let open = v1::OpenSessionRequest { namespace: namespace.clone(), ..Default::default() };
-    let session = publisher.open_session(said_by(admin, open)).await?.into_inner().session;
+    let session = publisher.open_session(request_as(admin, open)).await?.into_inner().session;
     let topic = v1::CreateTopicRequest {
         namespace: namespace.clone(),
         topic: "orders".to_owned(),
         ..Default::default()
     };
     let mut administrator = AdminClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
-    administrator.create_topic(said_by(admin, topic)).await?;
+    administrator.create_topic(request_as(admin, topic)).await?;
     let mut publish = async |credentials| {
         let request = v1::PublishRequest {
             namespace: namespace.clone(),
@@ -196,8 +205,8 @@ async fn whoever_may_do_nothing_in_a_namespace_does_not_use_up_the_numbers_of_it
             messages: vec![Default::default()],
             ..Default::default()
         };
-        let answers = publisher.publish_stream(said_by(credentials, stream::iter([request]))).await?;
-        answers.into_inner().message().await?.and_then(|answer| answer.outcome).context("no answer")
+        let responses = publisher.publish_stream(request_as(credentials, stream::iter([request]))).await?;
+        responses.into_inner().message().await?.and_then(|response| response.outcome).context("no response")
     };
     let denied = publish(clerk).await?;
     ensure!(matches!(&denied, Published::Error(e) if e.reason == "SESSION_NOT_FOUND"), "{denied:?}");
@@ -207,28 +216,31 @@ async fn whoever_may_do_nothing_in_a_namespace_does_not_use_up_the_numbers_of_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_may_do_what_a_role_permits_and_nothing_else() -> Result<()> {
-    let cluster = start(1, nothing_more).await?;
+async fn user_can_do_only_what_its_role_permits() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
     for topic in ["orders.eu", "bills"] {
-        cluster.topic(topic).await?;
+        cluster.create_subscribed_topic(topic).await?;
     }
-    let clerk = cluster.clerk(&[(&["publish"], "orders.#"), (&["consume"], "bills")]).await?;
-    published(&clerk, "orders.eu").await?;
+    let clerk = cluster.create_clerk(&[(&["publish"], "orders.#"), (&["consume"], "bills")]).await?;
+    publish_one(&clerk, "orders.eu").await?;
     let denied = Reason::PermissionDenied;
-    expect(denied, published(&clerk, "bills").await)?;
-    expect(denied, clerk.consume("orders.eu", ConsumerOptions::default()).await)?;
-    expect(denied, clerk.read("orders.eu", ReadOptions::default()).next().await.context("an answer")?)?;
-    expect(denied, clerk.create_topic("orders.us", v1::TopicConfig::default()).await)?;
-    expect(denied, clerk.delete_topic("orders.eu").await)?;
-    expect(denied, clerk.purge_subscription("bills").await)?;
-    expect(denied, clerk.create_namespace("shop", 1).await)?;
-    expect(denied, clerk.users().await)?;
-    expect(denied, clerk.create_user("me", Some(CLERK), &["admin".to_owned()]).await)?;
-    expect(denied, clerk.set_roles("clerk", &["admin".to_owned()]).await)?;
-    expect(denied, clerk.change_password("admin", Some(CLERK)).await)?;
+    expect_refusal(denied, publish_one(&clerk, "bills").await)?;
+    expect_refusal(denied, clerk.consume("orders.eu", ConsumerOptions::default()).await)?;
+    expect_refusal(
+        denied,
+        clerk.read("orders.eu", ReadOptions::default()).next().await.context("no response")?,
+    )?;
+    expect_refusal(denied, clerk.create_topic("orders.us", v1::TopicConfig::default()).await)?;
+    expect_refusal(denied, clerk.delete_topic("orders.eu").await)?;
+    expect_refusal(denied, clerk.purge_subscription("bills").await)?;
+    expect_refusal(denied, clerk.create_namespace("shop", 1).await)?;
+    expect_refusal(denied, clerk.users().await)?;
+    expect_refusal(denied, clerk.create_user("me", Some(CLERK_PASSWORD), &["admin".to_owned()]).await)?;
+    expect_refusal(denied, clerk.set_roles("clerk", &["admin".to_owned()]).await)?;
+    expect_refusal(denied, clerk.change_password("admin", Some(CLERK_PASSWORD)).await)?;
     clerk.consume("bills", ConsumerOptions::default()).await?.close().await;
     clerk.describe_topic("orders.eu").await?;
-    // One request of the client may have messages for both topics: each is judged by itself.
+    // The client may batch messages for both topics into one request. Each message is authorised separately.
     let publisher = clerk.publisher(PublisherOptions::default());
     let mut sent = Vec::new();
     for number in 0..20 {
@@ -238,39 +250,39 @@ async fn a_user_may_do_what_a_role_permits_and_nothing_else() -> Result<()> {
     for (topic, confirmation) in sent {
         match (topic, confirmation.await) {
             ("orders.eu", outcome) => drop(outcome?),
-            (_, outcome) => expect(denied, outcome)?,
+            (_, outcome) => expect_refusal(denied, outcome)?,
         }
     }
-    // The own password is one's own.
+    // Users may change their own password.
     clerk.change_password("clerk", Some("another-password")).await?;
-    until("the former password to be of no use", async || {
-        expect(Reason::Unauthenticated, clerk.who_am_i().await)
+    wait_until("the old password to be rejected", async || {
+        expect_refusal(Reason::Unauthenticated, clerk.who_am_i().await)
     })
     .await?;
     let log = cluster.nodes[0].log();
-    for part in ["create_user", "change_user", "delete_topic", "PERMISSION_DENIED", "audit"] {
+    for part in ["create_user", "update_user", "delete_topic", "PERMISSION_DENIED", "audit"] {
         ensure!(log.contains(part), "{part} is not in the log");
     }
-    for secret in [ADMIN, CLERK, "another-password", "argon2id"] {
-        ensure!(!log.contains(secret), "the log has {secret}");
+    for secret in [ADMIN_PASSWORD, CLERK_PASSWORD, "another-password", "argon2id"] {
+        ensure!(!log.contains(secret), "the log contains {secret}");
     }
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn what_is_taken_from_a_user_is_taken_from_what_is_open() -> Result<()> {
-    let cluster = start(1, nothing_more).await?;
-    cluster.topic("orders").await?;
-    let clerk = cluster.clerk(&[(&["publish", "consume"], "orders")]).await?;
+async fn revoked_permissions_apply_to_open_streams() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let clerk = cluster.create_clerk(&[(&["publish", "consume"], "orders")]).await?;
     let admin = cluster.client(0)?;
     let publisher = clerk.publisher(PublisherOptions::default());
     publisher.send("orders", Message::new("x")).await?.await?;
     let mut consumer = clerk.consume("orders", ConsumerOptions::default()).await?;
-    consumer.next().await.context("a message")??.ack().await?;
+    consumer.next().await.context("the consumer ended")??.ack().await?;
     admin.put_role("clerk", vec![grant(&(&["consume"], "orders"))]).await?;
-    until("publishing to be denied", async || {
-        expect(Reason::PermissionDenied, publisher.send("orders", Message::new("x")).await?.await)
+    wait_until("publishing to be denied", async || {
+        expect_refusal(Reason::PermissionDenied, publisher.send("orders", Message::new("x")).await?.await)
     })
     .await?;
     admin.delete_user("clerk").await?;
@@ -282,7 +294,7 @@ async fn what_is_taken_from_a_user_is_taken_from_what_is_open() -> Result<()> {
             }
         }
     });
-    match end.await.context("the consumer goes on")? {
+    match end.await.context("the consumer is still open")? {
         Some(Err(ConsumeError::Refused(refusal))) => {
             ensure!(refusal.reason == Reason::Unauthenticated, "{refusal}");
         }
@@ -293,23 +305,23 @@ async fn what_is_taken_from_a_user_is_taken_from_what_is_open() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn who_replaces_credentials_goes_on_with_what_is_open() -> Result<()> {
-    const NEWER: &str = "another-password";
-    let cluster = start(1, nothing_more).await?;
-    cluster.topic("orders").await?;
-    cluster.clerk(&[(&["publish", "consume"], "orders")]).await?;
-    let credentials = Credentials::password("clerk", CLERK)?;
+async fn publisher_and_consumer_continue_with_replaced_credentials() -> Result<()> {
+    const NEW_PASSWORD: &str = "another-password";
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    cluster.create_clerk(&[(&["publish", "consume"], "orders")]).await?;
+    let credentials = Credentials::password("clerk", CLERK_PASSWORD)?;
     let client = cluster.client_as(Some(credentials.clone()))?;
     let publisher = client.publisher(PublisherOptions::default());
     let mut consumer = client.consume("orders", ConsumerOptions::default()).await?;
     publisher.publish("orders", Message::new("before")).await?;
     consumer.next().await.context("before")??.ack().await?;
 
-    client.change_password("clerk", Some(NEWER)).await?;
-    credentials.replace(&Credentials::password("clerk", NEWER)?);
-    let former = cluster.client_as(Some(Credentials::password("clerk", CLERK)?))?;
-    until("the former password to be of no use", async || {
-        expect(Reason::Unauthenticated, former.who_am_i().await)
+    client.change_password("clerk", Some(NEW_PASSWORD)).await?;
+    credentials.replace(&Credentials::password("clerk", NEW_PASSWORD)?);
+    let old_client = cluster.client_as(Some(Credentials::password("clerk", CLERK_PASSWORD)?))?;
+    wait_until("the old password to be rejected", async || {
+        expect_refusal(Reason::Unauthenticated, old_client.who_am_i().await)
     })
     .await?;
     publisher.publish("orders", Message::new("after")).await?;
@@ -319,22 +331,22 @@ async fn who_replaces_credentials_goes_on_with_what_is_open() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn a_token_is_good_until_it_is_over_and_of_its_issuer_alone() -> Result<()> {
+async fn token_is_checked_for_signature_audience_and_expiry() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let path = |name: &str| directory.path().join(name).display().to_string();
     let (key, foreign, jwks) = (path("key.pem"), path("foreign.pem"), path("jwks.json"));
     for (key, jwks) in [(&key, &jwks), (&foreign, &path("foreign.json"))] {
-        let made = run(&["token", "keys", "--key-file", key, "--jwks-file", jwks]).await?;
-        ensure!(made.code == Some(0), "{made:?}");
+        let output = run(&["token", "keys", "--key-file", key, "--jwks-file", jwks]).await?;
+        ensure!(output.code == Some(0), "{output:?}");
     }
     let flags = [
         format!("--auth-jwks-file={jwks}"),
         "--auth-jwt-issuer=ops".to_owned(),
         "--auth-jwt-audience=quorate".to_owned(),
     ];
-    let cluster = start(1, |_| Ok(flags.to_vec())).await?;
+    let cluster = start_with_auth(1, |_| Ok(flags.to_vec())).await?;
     let token = async |key: &str, audience: &str, valid: &str, role: &str| {
-        let made = run(&[
+        let output = run(&[
             "token",
             "create",
             "--key-file",
@@ -351,8 +363,8 @@ async fn a_token_is_good_until_it_is_over_and_of_its_issuer_alone() -> Result<()
             valid,
         ])
         .await?;
-        ensure!(made.code == Some(0), "{made:?}");
-        anyhow::Ok(Credentials::token(&made.stdout)?)
+        ensure!(output.code == Some(0), "{output:?}");
+        anyhow::Ok(Credentials::token(&output.stdout)?)
     };
     let ann = cluster.client_as(Some(token(&key, "quorate", "1h", "admin").await?))?;
     let me = ann.who_am_i().await?;
@@ -361,31 +373,37 @@ async fn a_token_is_good_until_it_is_over_and_of_its_issuer_alone() -> Result<()
         "{me:?}"
     );
     ann.create_topic("orders", v1::TopicConfig::default()).await?;
-    // A token for less than its user may do is not a way to the rest.
+    // A token with fewer permissions than its user must not gain the rest by setting the user's password.
     ann.create_user("ann@example.com", None, &["admin".to_owned()]).await?;
     let viewer = cluster.client_as(Some(token(&key, "quorate", "1h", "viewer").await?))?;
-    expect(Reason::PermissionDenied, viewer.change_password("ann@example.com", Some(CLERK)).await)?;
+    expect_refusal(
+        Reason::PermissionDenied,
+        viewer.change_password("ann@example.com", Some(CLERK_PASSWORD)).await,
+    )?;
     for bad in [
         token(&foreign, "quorate", "1h", "admin").await?,
         token(&key, "shop", "1h", "admin").await?,
         token(&key, "quorate", "0s", "admin").await?,
     ] {
-        expect(Reason::Unauthenticated, cluster.client_as(Some(bad))?.who_am_i().await)?;
+        expect_refusal(Reason::Unauthenticated, cluster.client_as(Some(bad))?.who_am_i().await)?;
     }
     let short = cluster.client_as(Some(token(&key, "quorate", "5s", "admin").await?))?;
     short.who_am_i().await?;
-    until("the token to be over", async || expect(Reason::Unauthenticated, short.who_am_i().await)).await?;
+    wait_until("the token to expire", async || {
+        expect_refusal(Reason::Unauthenticated, short.who_am_i().await)
+    })
+    .await?;
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn a_certificate_says_who_comes() -> Result<()> {
+async fn client_certificate_identifies_the_user() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     let authority = Authority::new(cluster.directory()?, "clients-ca")?;
     let own = authority.issue("node", 2090)?;
     let file = cluster.directory()?.join("admin.txt");
-    std::fs::write(&file, ADMIN)?;
+    std::fs::write(&file, ADMIN_PASSWORD)?;
     let peer_tls = peer_tls(cluster.directory()?)?;
     let node = &mut cluster.nodes[0];
     node.arguments = vec![
@@ -397,60 +415,64 @@ async fn a_certificate_says_who_comes() -> Result<()> {
     ];
     node.arguments.extend(peer_tls);
     node.start()?;
-    cluster.options = authority.trusted(None)?;
-    cluster.options.credentials = Some(Credentials::password("admin", ADMIN)?);
+    cluster.options = authority.client_options(None)?;
+    cluster.options.credentials = Some(Credentials::password("admin", ADMIN_PASSWORD)?);
     cluster.wait_ready().await?;
     let admin = cluster.client(0)?;
-    until("the first user", async || Ok(admin.who_am_i().await?)).await?;
+    wait_until("the admin user to exist", async || Ok(admin.who_am_i().await?)).await?;
     let address = [cluster.nodes[0].address()];
-    let as_robot =
-        || anyhow::Ok(Client::new(&address, authority.trusted(Some(authority.issue("robot", 2090)?))?)?);
-    expect(Reason::Unauthenticated, as_robot()?.who_am_i().await)?;
-    expect(Reason::Unauthenticated, Client::new(&address, authority.trusted(None)?)?.who_am_i().await)?;
+    let as_robot = || {
+        anyhow::Ok(Client::new(&address, authority.client_options(Some(authority.issue("robot", 2090)?))?)?)
+    };
+    expect_refusal(Reason::Unauthenticated, as_robot()?.who_am_i().await)?;
+    expect_refusal(
+        Reason::Unauthenticated,
+        Client::new(&address, authority.client_options(None)?)?.who_am_i().await,
+    )?;
     admin.create_user("robot", None, &[]).await?;
     let robot = as_robot()?;
-    let me = until("the robot to be known", async || Ok(robot.who_am_i().await?)).await?;
+    let me = wait_until("the node to know the robot", async || Ok(robot.who_am_i().await?)).await?;
     ensure!(me.user == "robot", "{me:?}");
-    expect(Reason::PermissionDenied, robot.create_topic("orders", v1::TopicConfig::default()).await)?;
-    expect(Reason::PermissionDenied, robot.change_password("robot", Some(CLERK)).await)?;
+    expect_refusal(Reason::PermissionDenied, robot.create_topic("orders", v1::TopicConfig::default()).await)?;
+    expect_refusal(Reason::PermissionDenied, robot.change_password("robot", Some(CLERK_PASSWORD)).await)?;
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn whoever_is_not_known_costs_little_memory() -> Result<()> {
-    let cluster = start(1, nothing_more).await?;
+async fn unauthenticated_connections_use_little_memory() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
     let port = cluster.nodes[0].ports.client;
     let before = cluster.nodes[0].resident_bytes()?;
     let mut held = Vec::new();
     for _ in 0..64 {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-        // The preface, then the head of a frame of 16 MiB less one.
+        // The HTTP/2 preface, then the header of a frame of 16 MiB minus one byte.
         stream
             .write_all(
                 b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\xff\xff\xff\x00\x00\x00\x00\x00\x01",
             )
             .await?;
-        // The node may close at any byte of it.
+        // The node may close the connection at any byte.
         let _ = stream.write_all(&vec![0; 1 << 20]).await;
-        let mut answer = Vec::new();
-        let ended = timeout(Duration::from_secs(10), stream.read_to_end(&mut answer)).await;
+        let mut response = Vec::new();
+        let ended = timeout(Duration::from_secs(10), stream.read_to_end(&mut response)).await;
         ensure!(ended.is_ok(), "the node waits for the rest of an oversized frame");
         held.push(stream);
     }
     let grown = cluster.nodes[0].resident_bytes()?.saturating_sub(before);
-    ensure!(grown < 64 << 20, "64 strangers took {grown} bytes");
+    ensure!(grown < 64 << 20, "64 unauthenticated connections used {grown} bytes");
     cluster.client(0)?.status().await?;
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn users_and_roles_are_made_with_the_binary_and_no_secret_is_an_argument() -> Result<()> {
-    let cluster = start(1, nothing_more).await?;
+async fn cli_manages_users_and_roles_without_secrets_in_arguments() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
     let directory = cluster.directory()?.to_owned();
     let (admin, clerk) = (directory.join("admin.txt"), directory.join("clerk.txt"));
-    std::fs::write(&clerk, CLERK)?;
+    std::fs::write(&clerk, CLERK_PASSWORD)?;
     let (admin, clerk) = (admin.display().to_string(), clerk.display().to_string());
     let nodes = cluster.nodes[0].address();
     let quorate = async |user: &str, file: &str, arguments: &[&str]| {
@@ -465,13 +487,13 @@ async fn users_and_roles_are_made_with_the_binary_and_no_secret_is_an_argument()
         &["role", "list"],
     ];
     for arguments in commands {
-        let done = quorate("admin", &admin, arguments).await?;
-        ensure!(done.code == Some(0), "{arguments:?}: {done:?}");
+        let output = quorate("admin", &admin, arguments).await?;
+        ensure!(output.code == Some(0), "{arguments:?}: {output:?}");
     }
-    let created = until("the clerk to be known", async || {
-        let done = quorate("clerk", &clerk, &["topic", "create", "orders"]).await?;
-        ensure!(done.code == Some(0), "{done:?}");
-        Ok(done)
+    let created = wait_until("the node to know the clerk", async || {
+        let output = quorate("clerk", &clerk, &["topic", "create", "orders"]).await?;
+        ensure!(output.code == Some(0), "{output:?}");
+        Ok(output)
     });
     created.await?;
     let denied = quorate("clerk", &clerk, &["topic", "create", "bills"]).await?;
@@ -481,12 +503,12 @@ async fn users_and_roles_are_made_with_the_binary_and_no_secret_is_an_argument()
     let in_use = quorate("admin", &admin, &["role", "delete", "clerk"]).await?;
     ensure!(in_use.stderr.contains("ROLE_IN_USE"), "{in_use:?}");
     for arguments in [&["user", "delete", "clerk"], &["role", "delete", "clerk"]] {
-        let done = quorate("admin", &admin, arguments).await?;
-        ensure!(done.code == Some(0), "{done:?}");
+        let output = quorate("admin", &admin, arguments).await?;
+        ensure!(output.code == Some(0), "{output:?}");
     }
-    for secret in [ADMIN, CLERK] {
-        ensure!(!cluster.nodes[0].command_line()?.contains(secret), "everybody can read {secret}");
-        ensure!(!cluster.nodes[0].log().contains(secret), "the log has {secret}");
+    for secret in [ADMIN_PASSWORD, CLERK_PASSWORD] {
+        ensure!(!cluster.nodes[0].command_line()?.contains(secret), "the command line contains {secret}");
+        ensure!(!cluster.nodes[0].log().contains(secret), "the log contains {secret}");
     }
     cluster.finish().await
 }

@@ -1,7 +1,8 @@
-//! Hostile clients, with and without credentials: they get no access, cost bounded memory, and other clients are still served.
+//! Tests that hostile clients, with or without credentials, gain no access, use bounded memory and do not lock out
+//! other clients.
 
-use crate::access::{CLERK, expect, nothing_more, start};
-use crate::harness::{Authority, Cluster, DEFAULT_GROUP, PATIENCE, get, run, until};
+use crate::access::{CLERK_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
+use crate::harness::{Authority, Cluster, DEFAULT_GROUP, WAIT_TIMEOUT, get, run, wait_until};
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use quorate_client::v1::admin_client::AdminClient;
@@ -19,12 +20,13 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Streaming};
 
-/// An HTTP/2 frame that claims `length` bytes, whatever the size of its payload.
+/// Builds an HTTP/2 frame whose header claims `length` bytes, regardless of the size of the payload.
 fn frame(kind: u8, flags: u8, stream: u32, length: usize, payload: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes()[size_of::<usize>() - 3..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// A client without credentials that opens health checks and sends the beginning of a large message on each.
+/// Returns the bytes of an unauthenticated connection that opens many health checks and sends the start of a large
+/// message on each.
 fn unfinished_health_checks() -> Vec<u8> {
     let path = "/grpc.health.v1.Health/Check";
     // HPACK for `:method: POST`, `:scheme: http` and a `:path` of 28 bytes.
@@ -50,19 +52,19 @@ async fn attack(port: u16) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_without_credentials_holds_at_most_64_kib() -> Result<()> {
     const CONNECTIONS: u64 = 200;
-    let cluster = start(1, nothing_more).await?;
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
     let node = &cluster.nodes[0];
     let before = node.resident_bytes()?;
     let port = node.ports.client;
     let attackers = (0..CONNECTIONS).map(move |_| attack(port));
-    let mut all_closed = pin!(timeout(PATIENCE, try_join_all(attackers)));
+    let mut all_closed = pin!(timeout(WAIT_TIMEOUT, try_join_all(attackers)));
     let mut samples = interval(Duration::from_millis(20));
     loop {
         let grown = node.resident_bytes()?.saturating_sub(before);
-        ensure!(grown < CONNECTIONS * (64 << 10), "{CONNECTIONS} connections took {grown} bytes");
+        ensure!(grown < CONNECTIONS * (64 << 10), "{CONNECTIONS} connections used {grown} bytes");
         tokio::select! {
             closed = &mut all_closed => {
-                closed.context("the node keeps the connections")??;
+                closed.context("the node did not close the connections")??;
                 break;
             }
             _ = samples.tick() => {}
@@ -76,7 +78,7 @@ async fn silent_connections_do_not_lock_clients_out() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     let authority = Authority::new(cluster.directory()?, "ca")?;
     let certificate = authority.issue("node", 2090)?;
-    cluster.options = authority.trusted(None)?;
+    cluster.options = authority.client_options(None)?;
     let node = &mut cluster.nodes[0];
     // Each port then has room for 64 connections.
     node.files_max = Some(256);
@@ -89,7 +91,7 @@ async fn silent_connections_do_not_lock_clients_out() -> Result<()> {
     for port in [ports.client, ports.http].repeat(100) {
         silent.push(TcpStream::connect(("127.0.0.1", port)).await?);
     }
-    // These calls are not retried, so they cannot outwait the silent connections.
+    // These calls are not retried, so they must succeed before the silent connections time out.
     ClusterClient::new(channel(&cluster)?).status(v1::StatusRequest::default()).await?;
     quorate_wire::ping(channel(&cluster)?).await?;
     ensure!(get(ports.http, "/readyz").await?.0 == 200);
@@ -101,17 +103,17 @@ async fn silent_connections_do_not_lock_clients_out() -> Result<()> {
 async fn node_with_auth_does_not_start_without_peer_certificates() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let data = directory.path().display().to_string();
-    let ended = run(&["serve", "--auth", "--insecure", "--data-dir", &data]).await?;
-    ensure!(ended.code == Some(2) && ended.stderr.contains("tls.peer_cert"), "{ended:?}");
+    let output = run(&["serve", "--auth", "--insecure", "--data-dir", &data]).await?;
+    ensure!(output.code == Some(2) && output.stderr.contains("tls.peer_cert"), "{output:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn administering_some_names_does_not_permit_acts_on_the_whole_namespace() -> Result<()> {
-    let cluster = start(1, nothing_more).await?;
-    let clerk = cluster.clerk(&[(&["administer"], "orders.#")]).await?;
-    expect(Reason::PermissionDenied, clerk.delete_namespace("default").await)?;
-    expect(Reason::PermissionDenied, clerk.create_namespace("default", 1).await)?;
+async fn administering_some_names_does_not_permit_namespace_operations() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    let clerk = cluster.create_clerk(&[(&["administer"], "orders.#")]).await?;
+    expect_refusal(Reason::PermissionDenied, clerk.delete_namespace("default").await)?;
+    expect_refusal(Reason::PermissionDenied, clerk.create_namespace("default", 1).await)?;
     let restore = as_clerk(v1::BeginRestoreRequest::default());
     let refused = BackupClient::new(channel(&cluster)?).begin_restore(restore).await;
     ensure!(matches!(&refused, Err(status) if status.code() == Code::PermissionDenied), "{refused:?}");
@@ -120,13 +122,13 @@ async fn administering_some_names_does_not_permit_acts_on_the_whole_namespace() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_backup_and_inbox_streams_end_when_their_user_loses_access() -> Result<()> {
-    let cluster = start(1, nothing_more).await?;
-    cluster.topic("orders").await?;
-    let clerk = cluster.clerk(&[(&["publish"], "orders")]).await?;
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let clerk = cluster.create_clerk(&[(&["publish"], "orders")]).await?;
     let admin = cluster.client(0)?;
     let everything = |permissions: &[&str]| {
         let permissions = permissions.iter().map(ToString::to_string).collect();
-        vec![v1::Grant { permissions, namespace: "*".to_owned(), names: "#".to_owned() }]
+        vec![v1::Grant { permissions, namespace: "*".to_owned(), name_filter: "#".to_owned() }]
     };
     admin.put_role("clerk", everything(&["consume", "administer"])).await?;
     // More than the flow-control window of a stream, so that the node still has messages to send when the role changes.
@@ -137,26 +139,26 @@ async fn read_backup_and_inbox_streams_end_when_their_user_loses_access() -> Res
     let read = as_clerk(v1::ReadRequest { topic: "orders".to_owned(), ..Default::default() });
     let read = ReaderClient::new(channel(&cluster)?).read(read).await?.into_inner();
     let mut backup = BackupClient::new(channel(&cluster)?).max_decoding_message_size(usize::MAX);
-    let copy = backup.copy(as_clerk(v1::CopyRequest::default())).await?.into_inner();
+    let export = backup.export_shard(as_clerk(v1::ExportShardRequest::default())).await?.into_inner();
     let inbox = as_clerk(v1::OpenInboxRequest { token: vec![7; 16].into() });
     let inbox = RequestsClient::new(channel(&cluster)?).open_inbox(inbox).await?.into_inner();
 
     admin.put_role("clerk", everything(&["publish"])).await?;
-    until("the role to change", async || {
-        expect(Reason::PermissionDenied, clerk.consume("nothing", ConsumerOptions::default()).await)
+    wait_until("the role to change", async || {
+        expect_refusal(Reason::PermissionDenied, clerk.consume("nothing", ConsumerOptions::default()).await)
     })
     .await?;
     ensure!(final_code(read).await? == Code::PermissionDenied);
-    ensure!(final_code(copy).await? == Code::PermissionDenied);
-    admin.change_password("clerk", Some(&CLERK.to_uppercase())).await?;
+    ensure!(final_code(export).await? == Code::PermissionDenied);
+    admin.change_password("clerk", Some(&CLERK_PASSWORD.to_uppercase())).await?;
     ensure!(final_code(inbox).await? == Code::Unauthenticated);
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn huge_name_is_not_echoed_to_the_client_or_the_log() -> Result<()> {
-    let cluster = start(1, nothing_more).await?;
-    cluster.clerk(&[(&["publish"], "orders")]).await?;
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    cluster.create_clerk(&[(&["publish"], "orders")]).await?;
     let request = as_clerk(v1::DeleteTopicRequest { topic: "x".repeat(1 << 20), ..Default::default() });
     let refused = AdminClient::new(channel(&cluster)?).delete_topic(request).await;
     ensure!(matches!(&refused, Err(status) if status.code() == Code::PermissionDenied), "{refused:?}");
@@ -166,10 +168,10 @@ async fn huge_name_is_not_echoed_to_the_client_or_the_log() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_still_forward_cluster_commands_with_auth() -> Result<()> {
-    let cluster = start(3, nothing_more).await?;
+    let cluster = start_with_auth(3, no_extra_arguments).await?;
     let (leader, follower) = (cluster.leader().await?, cluster.followers().await?[0]);
     let through_follower = cluster.client_of(follower)?;
-    until("the leader to hand over", async || {
+    wait_until("the leader to hand over", async || {
         through_follower.transfer_leader(DEFAULT_GROUP, None).await?;
         ensure!(cluster.leader().await? != leader);
         Ok(())
@@ -178,7 +180,7 @@ async fn nodes_still_forward_cluster_commands_with_auth() -> Result<()> {
     cluster.finish().await
 }
 
-/// A new connection to the first node.
+/// Opens a new connection to the first node.
 fn channel(cluster: &Cluster) -> Result<Channel> {
     Ok(cluster.options.connect.channel(&cluster.nodes[0].address(), &cluster.options.channel)?)
 }
@@ -194,7 +196,7 @@ fn as_clerk<T>(message: T) -> Request<T> {
 /// Reads a stream to its end, and returns its status code.
 async fn final_code<T>(mut stream: Streaming<T>) -> Result<Code> {
     loop {
-        match timeout(PATIENCE, stream.message()).await.context("the stream stays open")? {
+        match timeout(WAIT_TIMEOUT, stream.message()).await.context("the stream is still open")? {
             Ok(Some(_)) => {}
             Ok(None) => return Ok(Code::Ok),
             Err(status) => return Ok(status.code()),

@@ -1,6 +1,6 @@
-//! Backups that are taken while everything goes on, and what is made of them elsewhere.
+//! Tests taking backups of a running cluster and restoring them.
 
-use crate::harness::{Cluster, PATIENCE, consume, numbered, publish, run, until};
+use crate::harness::{Cluster, WAIT_TIMEOUT, consume, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::{SubscriptionConfig, TopicConfig};
 use quorate_client::{
@@ -16,31 +16,31 @@ use tokio::time::timeout;
 const SHARDS: u32 = 2;
 const MESSAGES: u64 = 300;
 const ACKED: usize = 100;
-const HELD: usize = 20;
+const LEASED: usize = 20;
 
-/// A command of the binary that is to succeed: what it says to scripts.
-async fn quorate(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
+/// Runs a `quorate` command that must succeed, and returns its JSON output.
+async fn run_json(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
     let nodes = cluster.nodes.iter().map(|n| n.address()).collect::<Vec<_>>().join(",");
-    let ended = run(&[arguments, &["--nodes", &nodes, "--output", "json"]].concat()).await?;
+    let output = run(&[arguments, &["--nodes", &nodes, "--output", "json"]].concat()).await?;
     ensure!(
-        ended.code == Some(0),
-        "quorate {} ended with {:?}: {}",
+        output.code == Some(0),
+        "quorate {} exited with {:?}: {}",
         arguments.join(" "),
-        ended.code,
-        ended.stderr
+        output.code,
+        output.stderr
     );
-    Ok(serde_json::from_str(&ended.stdout)?)
+    Ok(serde_json::from_str(&output.stdout)?)
 }
 
-/// One that is to fail: its exit status and its code.
-async fn refused(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i32>, String)> {
+/// Runs a `quorate` command that is expected to fail, and returns its exit status and error code.
+async fn run_failing(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i32>, String)> {
     let nodes = cluster.nodes.iter().map(|n| n.address()).collect::<Vec<_>>().join(",");
-    let ended = run(&[arguments, &["--nodes", &nodes, "--output", "json"]].concat()).await?;
-    let error: Value = serde_json::from_str(ended.stderr.lines().last().context("it says why")?)?;
-    Ok((ended.code, error["error"]["code"].as_str().context("a code")?.to_owned()))
+    let output = run(&[arguments, &["--nodes", &nodes, "--output", "json"]].concat()).await?;
+    let error: Value = serde_json::from_str(output.stderr.lines().last().context("no error was printed")?)?;
+    Ok((output.code, error["error"]["code"].as_str().context("the error has no code")?.to_owned()))
 }
 
-/// By namespace and shard.
+/// Extracts the content hashes from the output of a backup or restore, keyed by namespace and shard.
 fn hashes(document: &Value) -> BTreeMap<(String, u64), String> {
     let mut hashes = BTreeMap::new();
     for namespace in document["namespaces"].as_array().into_iter().flatten() {
@@ -54,7 +54,7 @@ fn hashes(document: &Value) -> BTreeMap<(String, u64), String> {
 }
 
 fn payload(number: u64) -> Vec<u8> {
-    // Some are so large that they are no part of a frame with others.
+    // Every 50th payload is too large to share a frame with others.
     format!("{number:06}{}", " ".repeat(if number % 50 == 49 { 200_000 } else { 0 })).into_bytes()
 }
 
@@ -62,8 +62,8 @@ fn number(payload: &[u8]) -> Result<u64> {
     Ok(std::str::from_utf8(payload)?.trim_end().parse()?)
 }
 
-/// A namespace with a spread topic of which some is settled, some held and the rest ready, a topic that keeps what is read, and
-/// a producer. Answers which messages are settled.
+/// Creates a namespace with a spread topic whose messages are partly acked, partly leased and partly ready, a topic
+/// with retention, and a producer. Returns the numbers of the acked messages.
 async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
     client.create_namespace("shop", SHARDS).await?;
     let shop = client.namespace("shop");
@@ -77,21 +77,21 @@ async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
     }
     let mut consumer = shop.consume("packing", ConsumerOptions::default()).await?;
     let mut settled = BTreeSet::new();
-    let mut held = Vec::new();
-    while held.len() < HELD {
-        let delivery = timeout(PATIENCE, consumer.next()).await?.context("it goes on")??;
+    let mut leased = Vec::new();
+    while leased.len() < LEASED {
+        let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
         if settled.len() < ACKED {
             settled.insert(number(&delivery.message.payload)?);
             delivery.ack().await?;
         } else {
-            held.push(delivery);
+            leased.push(delivery);
         }
     }
-    // Nobody may settle what it holds: it is held until the cluster ends.
-    std::mem::forget((consumer, held));
-    let kept = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
-    shop.create_topic("ledger", kept).await?;
-    let home = shop.shards().await?.home_of("ledger");
+    // Leak the consumer and its deliveries, so that the messages stay leased until the cluster stops.
+    std::mem::forget((consumer, leased));
+    let retained = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
+    shop.create_topic("ledger", retained).await?;
+    let home = shop.shards().await?.home_shard("ledger");
     let producer = shop.on_shard(home).producer("ingest", ProducerOptions::default()).await?;
     for n in 1..=5_u64 {
         producer.publish_at(n, "ledger", [Message::new(n.to_string())]).await?;
@@ -101,81 +101,94 @@ async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn a_backup_under_load_is_restored_elsewhere_and_consumers_go_on_with_what_was_unsettled() -> Result<()>
-{
+async fn backup_under_load_restores_unsettled_messages_in_another_cluster() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("all.backup");
-    let file = file.to_str().context("a path")?;
+    let file = file.to_str().context("the path is not UTF-8")?;
     let cluster = Cluster::start(3).await?;
     let settled = prepare(&cluster.client(0)?).await?;
-    cluster.topic("load").await?;
-    let (confirmed, enough) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+    cluster.create_subscribed_topic("load").await?;
+    let (confirmed, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let load = {
-        let (client, confirmed, enough) = (cluster.client(1)?, Arc::clone(&confirmed), Arc::clone(&enough));
+        let (client, confirmed, stop) = (cluster.client(1)?, Arc::clone(&confirmed), Arc::clone(&stop));
         tokio::spawn(async move {
             let mut published = BTreeMap::new();
             for round in 0.. {
-                let payloads = numbered(&format!("loader{round:04}-"), 1_000);
+                let payloads = numbered_payloads(&format!("loader{round:04}-"), 1_000);
                 published.append(&mut publish(&client, "load", payloads, &confirmed).await?);
-                if enough.load(Ordering::Relaxed) {
+                if stop.load(Ordering::Relaxed) {
                     break;
                 }
             }
             anyhow::Ok(published)
         })
     };
-    until("some load", async || {
+    wait_until("some load", async || {
         ensure!(confirmed.load(Ordering::Relaxed) > 500);
         Ok(())
     })
     .await?;
     let before = confirmed.load(Ordering::Relaxed);
-    let taken = quorate(&cluster, &["backup", "--all", "--file", file]).await?;
-    enough.store(true, Ordering::Relaxed);
+    let backup = run_json(&cluster, &["backup", "--all", "--file", file]).await?;
+    stop.store(true, Ordering::Relaxed);
     let published = load.await??;
     cluster.finish().await?;
 
     let cluster = Cluster::start(3).await?;
-    let restored = quorate(&cluster, &["restore", "--file", file]).await?;
-    assert_eq!(hashes(&restored), hashes(&taken));
-    assert_eq!(hashes(&taken).len(), 3, "{taken}");
+    let restored = run_json(&cluster, &["restore", "--file", file]).await?;
+    assert_eq!(hashes(&restored), hashes(&backup));
+    assert_eq!(hashes(&backup).len(), 3, "{backup}");
     let again = directory.path().join("again.backup");
-    let again = quorate(&cluster, &["backup", "--all", "--file", again.to_str().context("a path")?]).await?;
-    assert_eq!(hashes(&again), hashes(&taken), "a copy of what was restored is the same copy");
-    // It is there, and has something: not a second time.
+    let again =
+        run_json(&cluster, &["backup", "--all", "--file", again.to_str().context("the path is not UTF-8")?])
+            .await?;
+    assert_eq!(hashes(&again), hashes(&backup), "a backup of the restored cluster must equal the original");
+    // A second restore is refused, because the namespaces exist and are not empty.
     assert_eq!(
-        refused(&cluster, &["restore", "--file", file]).await?,
+        run_failing(&cluster, &["restore", "--file", file]).await?,
         (Some(1), "NAMESPACE_NOT_EMPTY".to_owned())
     );
 
-    // What was under load is there up to one moment: everything that was confirmed before, in order.
-    let ledger = cluster.ledger("load").await?;
-    ensure!(ledger.ready >= before && ledger.ready <= published.len() as u64, "{before} before: {ledger:?}");
-    let count = usize::try_from(ledger.ready)?;
+    // The backup of the loaded topic is a prefix that includes every message confirmed before the backup started.
+    let counters = cluster.counters("load").await?;
+    ensure!(
+        counters.ready >= before && counters.ready <= published.len() as u64,
+        "{before} were confirmed before the backup: {counters:?}"
+    );
+    let count = usize::try_from(counters.ready)?;
     let consumed = consume(&cluster.client(2)?, "load", count).await?;
     let expected: Vec<String> = published.into_keys().take(count).collect();
-    ensure!(consumed.payloads == expected, "what was confirmed is not all there in its order");
-    go_on(&cluster.client(0)?.namespace("shop"), &settled).await?;
+    ensure!(consumed.payloads == expected, "confirmed messages are missing or out of order");
+    check_clients_resume(&cluster.client(0)?.namespace("shop"), &settled).await?;
     cluster.finish().await
 }
 
-/// A consumer gets exactly what was unsettled, and a producer goes on where it was.
-async fn go_on(shop: &Client, settled: &BTreeSet<u64>) -> Result<()> {
+/// Checks that a consumer receives exactly the unsettled messages, and that the producer resumes at its last sequence
+/// number.
+async fn check_clients_resume(shop: &Client, settled: &BTreeSet<u64>) -> Result<()> {
     let mut consumer = shop.consume("packing", ConsumerOptions::default()).await?;
-    let (mut got, mut second) = (BTreeSet::new(), 0);
+    let (mut got, mut second_attempts) = (BTreeSet::new(), 0);
     while got.len() + settled.len() < usize::try_from(MESSAGES)? {
-        let delivery =
-            timeout(PATIENCE, consumer.next()).await.context("too few came")?.context("it goes on")??;
+        let delivery = timeout(WAIT_TIMEOUT, consumer.next())
+            .await
+            .context("too few messages were delivered")?
+            .context("the consumer ended")??;
         let n = number(&delivery.message.payload)?;
-        ensure!(!settled.contains(&n) && got.insert(n), "{n} was settled before, or came twice");
+        ensure!(
+            !settled.contains(&n) && got.insert(n),
+            "message {n} was already settled, or was delivered twice"
+        );
         ensure!(delivery.message.payload == payload(n) && delivery.message.headers[0].1 == n.to_string());
-        second += usize::from(delivery.attempt == 2);
+        second_attempts += usize::from(delivery.attempt == 2);
         delivery.ack().await?;
     }
-    // What one holds is at least what it was told; what is on the way counts too.
-    ensure!(second >= HELD, "{second} of what was held came as a second attempt");
+    // The old consumer may also have had leases on messages that were still in transit, so there can be more.
+    ensure!(
+        second_attempts >= LEASED,
+        "only {second_attempts} leased messages were redelivered as a second attempt"
+    );
     consumer.close().await;
-    let home = shop.shards().await?.home_of("ledger");
+    let home = shop.shards().await?.home_shard("ledger");
     let producer = shop.on_shard(home).producer("ingest", ProducerOptions::default()).await?;
     ensure!(producer.last_sequence() == 5, "{}", producer.last_sequence());
     match producer.publish_at(5, "ledger", [Message::new("5")]).await {
@@ -184,25 +197,26 @@ async fn go_on(shop: &Client, settled: &BTreeSet<u64>) -> Result<()> {
     }
     producer.publish_at(6, "ledger", [Message::new("6")]).await?;
     let mut reader = shop.read("ledger", ReadOptions { linearizable: true, ..ReadOptions::default() });
-    let mut kept = Vec::new();
+    let mut numbers = Vec::new();
     while let Some(stored) = reader.next().await {
-        kept.push(number(&stored?.message.payload)?);
+        numbers.push(number(&stored?.message.payload)?);
     }
-    ensure!(kept == [1, 2, 3, 4, 5, 6], "{kept:?}");
+    ensure!(numbers == [1, 2, 3, 4, 5, 6], "{numbers:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_that_is_cut_short_or_damaged_is_refused_and_nothing_of_it_stays() -> Result<()> {
+async fn truncated_or_damaged_backup_is_refused_without_side_effects() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let path = |name: &str| directory.path().join(name).to_str().map(str::to_owned).context("a path");
-    let (whole, broken) = (path("whole")?, path("broken")?);
+    let path =
+        |name: &str| directory.path().join(name).to_str().map(str::to_owned).context("the path is not UTF-8");
+    let (intact, broken) = (path("whole")?, path("broken")?);
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
     prepare(&client).await?;
-    let taken = quorate(&cluster, &["backup", "shop", "--file", &whole]).await?;
+    let backup = run_json(&cluster, &["backup", "shop", "--file", &intact]).await?;
     ensure!(!Path::new(&path("whole.partial")?).exists());
-    let bytes = std::fs::read(&whole)?;
+    let bytes = std::fs::read(&intact)?;
     let middle = bytes.len() / 2;
     let flipped = [&bytes[..middle], &[bytes[middle] ^ 16], &bytes[middle + 1..]].concat();
     let names = async || -> Result<Vec<String>> {
@@ -211,22 +225,54 @@ async fn a_backup_that_is_cut_short_or_damaged_is_refused_and_nothing_of_it_stay
     for damaged in [&bytes[..middle], &bytes[..bytes.len() - 1], &flipped, b"something else"] {
         std::fs::write(&broken, damaged)?;
         let arguments = ["restore", "shop=copy", "--file", &broken];
-        assert_eq!(refused(&cluster, &arguments).await?, (Some(6), "BACKUP_UNREADABLE".to_owned()));
+        assert_eq!(run_failing(&cluster, &arguments).await?, (Some(6), "BACKUP_UNREADABLE".to_owned()));
         assert_eq!(names().await?, ["default", "shop"]);
     }
-    // Not what is asked for, nor over what is there.
-    let missing = refused(&cluster, &["restore", "other", "--file", &whole]).await?;
+    // Restore refuses a namespace that is not in the backup, and does not overwrite existing data.
+    let missing = run_failing(&cluster, &["restore", "other", "--file", &intact]).await?;
     assert_eq!(missing, (Some(2), "INVALID_ARGUMENT".to_owned()));
-    let there = refused(&cluster, &["restore", "--file", &whole]).await?;
-    assert_eq!(there, (Some(1), "NAMESPACE_NOT_EMPTY".to_owned()));
-    // Under another name it is the same.
-    let restored = quorate(&cluster, &["restore", "shop=copy", "--file", &whole]).await?;
+    let existing = run_failing(&cluster, &["restore", "--file", &intact]).await?;
+    assert_eq!(existing, (Some(1), "NAMESPACE_NOT_EMPTY".to_owned()));
+    // Restoring under another name gives the same content.
+    let restored = run_json(&cluster, &["restore", "shop=copy", "--file", &intact]).await?;
     let values = |document: &Value| hashes(document).into_values().collect::<Vec<_>>();
-    assert_eq!(values(&restored), values(&taken));
+    assert_eq!(values(&restored), values(&backup));
     assert_eq!(names().await?, ["copy", "default", "shop"]);
     assert_eq!(
         client.namespace("copy").topics().await?.len(),
         client.namespace("shop").topics().await?.len()
     );
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_restore_leaves_the_existing_namespace_usable() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("shop.backup");
+    let file = file.to_str().context("the path is not UTF-8")?;
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(0)?;
+    client.create_namespace("shop", SHARDS).await?;
+    run_json(&cluster, &["backup", "shop", "--file", file]).await?;
+    let shop = client.namespace("shop");
+    let shards = shop.shards().await?;
+    let topic_on = |shard| {
+        let mut names = (0..100).map(|n| format!("topic{n}"));
+        names.find(|name| shards.home_shard(name) == shard).context("no name belongs to the shard")
+    };
+
+    // The restore closes shard 0, which is empty, before it finds the topic on shard 1.
+    shop.create_topic(&topic_on(1)?, TopicConfig::default()).await?;
+    let (_, reason) = run_failing(&cluster, &["restore", "--file", file]).await?;
+    assert_eq!(reason, "NAMESPACE_NOT_EMPTY");
+    shop.create_topic(&topic_on(0)?, TopicConfig::default()).await.context("shard 0 must be open")?;
+
+    // The restore closes the empty default namespace before it learns that the backup has too many shards.
+    let (_, reason) = run_failing(&cluster, &["restore", "shop=default", "--file", file]).await?;
+    assert_eq!(reason, "INVALID_ARGUMENT");
+    client
+        .create_topic("orders", TopicConfig::default())
+        .await
+        .context("the default namespace must be open")?;
     cluster.finish().await
 }

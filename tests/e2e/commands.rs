@@ -1,31 +1,32 @@
-//! What becomes of messages that commands publish and consume.
+//! Tests the commands that publish, consume, move and redrive messages or change settings, and their effect on
+//! messages.
 
-use crate::harness::{Cluster, PATIENCE, run};
+use crate::harness::{Cluster, WAIT_TIMEOUT, run};
 use anyhow::{Context, Result};
 use quorate_client::v1::{BacklogLimit, SubscriptionConfig, TopicConfig};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions};
 use serde_json::Value;
 use tokio::time::timeout;
 
-/// How a command ended, and what it said to scripts: its results, or its error.
-async fn quorate(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i32>, Vec<Value>)> {
+/// Runs a `quorate` command. Returns its exit status and its JSON lines: the results on success, otherwise the error.
+async fn run_json(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i32>, Vec<Value>)> {
     let nodes = cluster.addresses().join(",");
-    let ended = run(&[arguments, &["--nodes", &nodes, "--output", "json"]].concat()).await?;
-    let said = if ended.code == Some(0) { ended.stdout } else { ended.stderr };
-    let documents: Result<Vec<Value>, _> = said.lines().map(serde_json::from_str).collect();
-    Ok((ended.code, documents.with_context(|| format!("`quorate {}` said {said}", arguments.join(" ")))?))
+    let output = run(&[arguments, &["--nodes", &nodes, "--output", "json"]].concat()).await?;
+    let text = if output.code == Some(0) { output.stdout } else { output.stderr };
+    let documents: Result<Vec<Value>, _> = text.lines().map(serde_json::from_str).collect();
+    Ok((output.code, documents.with_context(|| format!("`quorate {}` printed {text}", arguments.join(" ")))?))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_commands_say_of_messages_is_what_becomes_of_them() -> Result<()> {
+async fn command_output_matches_what_happens_to_messages() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    an_id_is_of_one_message_and_what_is_known_by_it_is_not_called_stored(&cluster).await?;
-    what_is_mandatory_is_so_of_a_producer_too(&cluster).await?;
-    who_looks_or_takes_one_message_uses_up_no_attempt_of_the_others(&cluster).await?;
-    an_import_that_is_refused_leaves_what_is_not_stored_to_another_one(&cluster).await?;
-    publish_says_that_a_message_was_discarded(&cluster).await?;
+    message_id_covers_one_message_and_duplicates_are_reported(&cluster).await?;
+    mandatory_applies_to_producers(&cluster).await?;
+    no_ack_and_count_use_up_no_extra_attempts(&cluster).await?;
+    refused_import_saves_remaining_messages_for_another_import(&cluster).await?;
+    publish_reports_a_discarded_message(&cluster).await?;
     rejected_message_stays_until_it_is_redriven(&cluster).await?;
-    move_acknowledges_only_what_was_stored(&cluster).await?;
+    move_acks_only_stored_messages(&cluster).await?;
     move_continues_after_more_refusals_than_its_credit(&cluster).await?;
     dead_letter_numbers_require_a_shard(&cluster).await?;
     configure_keeps_other_settings_and_asks_before_it_deletes(&cluster).await?;
@@ -34,38 +35,36 @@ async fn what_commands_say_of_messages_is_what_becomes_of_them() -> Result<()> {
     cluster.finish().await
 }
 
-async fn an_id_is_of_one_message_and_what_is_known_by_it_is_not_called_stored(
-    cluster: &Cluster,
-) -> Result<()> {
+async fn message_id_covers_one_message_and_duplicates_are_reported(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     let window = TopicConfig { message_id_window_ms: Some(60_000), ..Default::default() };
     client.create_topic("payments", window).await?;
     client.create_subscription("payments", Default::default(), &[("payments", "#")]).await?;
     let lines = cluster.directory()?.join("lines");
-    let path = lines.to_str().context("a path")?;
+    let path = lines.to_str().context("the path is not UTF-8")?;
     let publish = ["publish", "payments", "--file", path, "--lines", "--message-id", "invoice-7"];
     std::fs::write(&lines, "100\n200\n")?;
-    let (code, said) = quorate(cluster, &publish).await?;
-    assert_eq!((code, &said[0]["error"]["code"]), (Some(2), &Value::from("INVALID_ARGUMENT")));
+    let (code, json) = run_json(cluster, &publish).await?;
+    assert_eq!((code, &json[0]["error"]["code"]), (Some(2), &Value::from("INVALID_ARGUMENT")));
     std::fs::write(&lines, "100\n")?;
     for (messages, duplicates) in [(1, 0), (0, 1)] {
-        let (_, said) = quorate(cluster, &publish).await?;
-        let counts = [&said[0]["messages"], &said[0]["duplicates"], &said[0]["first_offset"]];
+        let (_, json) = run_json(cluster, &publish).await?;
+        let counts = [&json[0]["messages"], &json[0]["duplicates"], &json[0]["first_offset"]];
         assert_eq!(counts, [&Value::from(messages), &Value::from(duplicates), &Value::from(0)]);
     }
-    assert_eq!(cluster.ledger("payments").await?.routed, 1);
+    assert_eq!(cluster.counters("payments").await?.routed, 1);
     Ok(())
 }
 
-async fn what_is_mandatory_is_so_of_a_producer_too(cluster: &Cluster) -> Result<()> {
+async fn mandatory_applies_to_producers(cluster: &Cluster) -> Result<()> {
     cluster.client(0)?.create_topic("unheard", Default::default()).await?;
     let publish = ["publish", "unheard", "hello", "--producer", "p", "--mandatory"];
-    let (code, said) = quorate(cluster, &publish).await?;
-    assert_eq!((code, &said[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
+    let (code, json) = run_json(cluster, &publish).await?;
+    assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
     Ok(())
 }
 
-async fn who_looks_or_takes_one_message_uses_up_no_attempt_of_the_others(cluster: &Cluster) -> Result<()> {
+async fn no_ack_and_count_use_up_no_extra_attempts(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     client.create_topic("orders", Default::default()).await?;
     let once = SubscriptionConfig { max_attempts: Some(1), ..Default::default() };
@@ -76,18 +75,18 @@ async fn who_looks_or_takes_one_message_uses_up_no_attempt_of_the_others(cluster
         publisher.publish("orders", Message::new(payload)).await?;
     }
     for _ in 0..2 {
-        let (_, seen) = quorate(cluster, &["consume", "orders", "--no-ack", "--count", "3"]).await?;
+        let (_, seen) = run_json(cluster, &["consume", "orders", "--no-ack", "--count", "3"]).await?;
         assert_eq!(seen.iter().map(|message| &message["payload"]).collect::<Vec<_>>(), payloads);
     }
     for payload in payloads {
-        let (_, taken) = quorate(cluster, &["consume", "orders", "--count", "1"]).await?;
-        let shown = [&taken[0]["payload"], &taken[0]["attempt"]];
-        assert_eq!((taken.len(), shown), (1, [&Value::from(payload), &Value::from(1)]));
+        let (_, consumed) = run_json(cluster, &["consume", "orders", "--count", "1"]).await?;
+        let shown = [&consumed[0]["payload"], &consumed[0]["attempt"]];
+        assert_eq!((consumed.len(), shown), (1, [&Value::from(payload), &Value::from(1)]));
     }
     Ok(())
 }
 
-async fn an_import_that_is_refused_leaves_what_is_not_stored_to_another_one(cluster: &Cluster) -> Result<()> {
+async fn refused_import_saves_remaining_messages_for_another_import(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     client.create_topic("copies", Default::default()).await?;
     let backlog = BacklogLimit { messages_max: Some(3), ..Default::default() };
@@ -99,28 +98,29 @@ async fn an_import_that_is_refused_leaves_what_is_not_stored_to_another_one(clus
     std::fs::write(&lines, ["a", "b", "c", "d", "e"].map(line).concat())?;
     let import = ["import", "copies", "--file", &lines, "--producer", "monday", "--rest", &rest];
     let refused = async || -> Result<()> {
-        let (code, said) = quorate(cluster, &import).await?;
-        assert_eq!((code, &said[0]["error"]["code"]), (Some(1), &Value::from("BACKLOG_FULL")));
+        let (code, json) = run_json(cluster, &import).await?;
+        assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("BACKLOG_FULL")));
         assert_eq!(std::fs::read_to_string(&rest)?, ["d", "e"].map(line).concat());
         Ok(())
     };
     refused().await?;
-    quorate(cluster, &["consume", "copies", "--count", "3"]).await?;
-    // There is room now. What is in the file is not stored as well when the import is repeated.
+    run_json(cluster, &["consume", "copies", "--count", "3"]).await?;
+    // The backlog has room now, but repeating the import must not store the messages that were written to the `--rest`
+    // file.
     refused().await?;
-    let (_, said) =
-        quorate(cluster, &["import", "copies", "--file", &rest, "--producer", "monday-2"]).await?;
-    assert_eq!((&said[0]["messages"], &said[0]["known"]), (&Value::from(2), &Value::from(0)));
-    let (_, taken) = quorate(cluster, &["consume", "copies", "--count", "2"]).await?;
-    assert_eq!(taken.iter().map(|message| &message["payload"]).collect::<Vec<_>>(), ["d", "e"]);
-    assert_eq!(cluster.ledger("copies").await?.routed, 5);
+    let (_, json) =
+        run_json(cluster, &["import", "copies", "--file", &rest, "--producer", "monday-2"]).await?;
+    assert_eq!((&json[0]["messages"], &json[0]["duplicates"]), (&Value::from(2), &Value::from(0)));
+    let (_, consumed) = run_json(cluster, &["consume", "copies", "--count", "2"]).await?;
+    assert_eq!(consumed.iter().map(|message| &message["payload"]).collect::<Vec<_>>(), ["d", "e"]);
+    assert_eq!(cluster.counters("copies").await?.routed, 5);
     Ok(())
 }
 
-async fn publish_says_that_a_message_was_discarded(cluster: &Cluster) -> Result<()> {
+async fn publish_reports_a_discarded_message(cluster: &Cluster) -> Result<()> {
     cluster.client(0)?.create_topic("nobody", Default::default()).await?;
-    let (code, said) = quorate(cluster, &["publish", "nobody", "hello"]).await?;
-    assert_eq!((code, &said[0]["outcome"]), (Some(0), &Value::from("discarded")));
+    let (code, json) = run_json(cluster, &["publish", "nobody", "hello"]).await?;
+    assert_eq!((code, &json[0]["outcome"]), (Some(0), &Value::from("discarded")));
     Ok(())
 }
 
@@ -128,27 +128,27 @@ async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Resul
     let client = cluster.client(0)?;
     client.create_topic("parcels", Default::default()).await?;
     client.create_subscription("parcels", Default::default(), &[("parcels", "#")]).await?;
-    quorate(cluster, &["publish", "parcels", "a vase"]).await?;
-    quorate(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
-    let (_, seen) = quorate(cluster, &["subscription", "peek", "parcels", "--state", "dead"]).await?;
-    assert_eq!((&seen[0]["payload"], &seen[0]["place"]["reason"]), (&"a vase".into(), &"rejected".into()));
+    run_json(cluster, &["publish", "parcels", "a vase"]).await?;
+    run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
+    let (_, seen) = run_json(cluster, &["subscription", "peek", "parcels", "--state", "dead"]).await?;
+    assert_eq!((&seen[0]["payload"], &seen[0]["status"]["reason"]), (&"a vase".into(), &"rejected".into()));
     for delete in [["subscription", "delete", "parcels"], ["topic", "delete", "parcels"]] {
-        assert_eq!(quorate(cluster, &delete).await?.0, Some(2), "{delete:?} would delete a dead letter");
+        assert_eq!(run_json(cluster, &delete).await?.0, Some(2), "{delete:?} would delete a dead letter");
     }
-    let (_, listed) = quorate(cluster, &["redrive", "parcels", "--reason", "rejected", "--dry-run"]).await?;
+    let (_, listed) = run_json(cluster, &["redrive", "parcels", "--reason", "rejected", "--dry-run"]).await?;
     assert_eq!((listed.len(), &listed[0]["number"]), (1, &Value::from(0)));
-    let (_, said) = quorate(cluster, &["redrive", "parcels"]).await?;
-    assert_eq!(said[0]["redriven"], 1);
-    let (_, taken) = quorate(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
-    assert_eq!((&taken[0]["payload"], &taken[0]["attempt"]), (&Value::from("a vase"), &Value::from(1)));
-    let (_, said) = quorate(cluster, &["discard", "parcels", "--number", "1"]).await?;
-    assert_eq!(said[0]["discarded"], 1);
-    assert_eq!(quorate(cluster, &["topic", "delete", "parcels"]).await?.0, Some(0));
+    let (_, json) = run_json(cluster, &["redrive", "parcels"]).await?;
+    assert_eq!(json[0]["redriven"], 1);
+    let (_, consumed) = run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
+    assert_eq!((&consumed[0]["payload"], &consumed[0]["attempt"]), (&Value::from("a vase"), &Value::from(1)));
+    let (_, json) = run_json(cluster, &["discard", "parcels", "--number", "1"]).await?;
+    assert_eq!(json[0]["discarded"], 1);
+    assert_eq!(run_json(cluster, &["topic", "delete", "parcels"]).await?.0, Some(0));
     Ok(())
 }
 
-/// The topic knows the message by its id, so it would not store it again.
-async fn move_acknowledges_only_what_was_stored(cluster: &Cluster) -> Result<()> {
+/// The target topic has already seen the message ID, so it would drop the moved message as a duplicate.
+async fn move_acks_only_stored_messages(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     let window = TopicConfig { message_id_window_ms: Some(600_000), ..Default::default() };
     client.create_topic("books", window).await?;
@@ -156,15 +156,15 @@ async fn move_acknowledges_only_what_was_stored(cluster: &Cluster) -> Result<()>
     let config = SubscriptionConfig { dead_letter_topic: "failed".to_owned(), ..Default::default() };
     client.create_subscription("shipping", config, &[("books", "#")]).await?;
     client.create_subscription("failed", Default::default(), &[("failed", "#")]).await?;
-    quorate(cluster, &["publish", "books", "a book", "--message-id", "order-1"]).await?;
-    quorate(cluster, &["consume", "shipping", "--count", "1", "--reject"]).await?;
-    let (code, said) = quorate(cluster, &["move", "failed", "books", "--idle", "1s"]).await?;
-    assert_eq!((code, &said[0]["error"]["code"]), (Some(1), &Value::from("ALREADY_PUBLISHED")));
-    assert_eq!(cluster.ledger("failed").await?.ready, 1);
-    let (_, said) = quorate(cluster, &["redrive", "failed", "--to-origin"]).await?;
-    assert_eq!(said[0]["redriven"], 1);
-    let (_, taken) = quorate(cluster, &["consume", "shipping", "--count", "1"]).await?;
-    let shown = [&taken[0]["payload"], &taken[0]["topic"], &taken[0]["headers"]];
+    run_json(cluster, &["publish", "books", "a book", "--message-id", "order-1"]).await?;
+    run_json(cluster, &["consume", "shipping", "--count", "1", "--reject"]).await?;
+    let (code, json) = run_json(cluster, &["move", "failed", "books", "--idle", "1s"]).await?;
+    assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("ALREADY_PUBLISHED")));
+    assert_eq!(cluster.counters("failed").await?.ready, 1);
+    let (_, json) = run_json(cluster, &["redrive", "failed", "--to-origin"]).await?;
+    assert_eq!(json[0]["redriven"], 1);
+    let (_, consumed) = run_json(cluster, &["consume", "shipping", "--count", "1"]).await?;
+    let shown = [&consumed[0]["payload"], &consumed[0]["topic"], &consumed[0]["headers"]];
     assert_eq!(shown, [&Value::from("a book"), &Value::from("books"), &Value::Null]);
     Ok(())
 }
@@ -179,17 +179,17 @@ async fn move_continues_after_more_refusals_than_its_credit(cluster: &Cluster) -
     for subject in ["other", "other", "other", "wanted"] {
         publisher.publish("mixed", Message::new("x").subject(subject)).await?;
     }
-    let (code, said) =
-        quorate(cluster, &["move", "mixed", "sorted", "--credit", "2", "--count", "1"]).await?;
-    assert_eq!((code, &said[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
-    assert_eq!((cluster.ledger("mixed").await?.ready, cluster.ledger("sorted").await?.ready), (3, 1));
+    let (code, json) =
+        run_json(cluster, &["move", "mixed", "sorted", "--credit", "2", "--count", "1"]).await?;
+    assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
+    assert_eq!((cluster.counters("mixed").await?.ready, cluster.counters("sorted").await?.ready), (3, 1));
     Ok(())
 }
 
 /// Each shard has a dead letter with the number 0.
 async fn dead_letter_numbers_require_a_shard(cluster: &Cluster) -> Result<()> {
     let sharded =
-        async |arguments: &[&str]| quorate(cluster, &[arguments, &["--namespace", "two"]].concat()).await;
+        async |arguments: &[&str]| run_json(cluster, &[arguments, &["--namespace", "two"]].concat()).await;
     succeed(cluster, &["namespace", "create", "two", "--shards", "2"]).await?;
     sharded(&["topic", "create", "clicks", "--spread"]).await?;
     sharded(&["subscription", "create", "clicks", "clicks"]).await?;
@@ -200,17 +200,17 @@ async fn dead_letter_numbers_require_a_shard(cluster: &Cluster) -> Result<()> {
     for command in ["discard", "redrive"] {
         assert_eq!(sharded(&[command, "clicks", "--number", "0"]).await?.0, Some(2), "{command}");
     }
-    let (_, said) = sharded(&["discard", "clicks", "--number", "0", "--shard", "1"]).await?;
-    assert_eq!(said[0]["discarded"], 1);
-    let (_, left) = sharded(&["discard", "clicks", "--dry-run"]).await?;
-    assert_eq!((left.len(), &left[0]["shard"]), (1, &Value::from(0)));
+    let (_, json) = sharded(&["discard", "clicks", "--number", "0", "--shard", "1"]).await?;
+    assert_eq!(json[0]["discarded"], 1);
+    let (_, remaining) = sharded(&["discard", "clicks", "--dry-run"]).await?;
+    assert_eq!((remaining.len(), &remaining[0]["shard"]), (1, &Value::from(0)));
     Ok(())
 }
 
 /// Runs a command that must succeed.
 async fn succeed(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
-    let (code, said) = quorate(cluster, arguments).await?;
-    assert_eq!(code, Some(0), "{arguments:?}: {said:?}");
+    let (code, json) = run_json(cluster, arguments).await?;
+    assert_eq!(code, Some(0), "{arguments:?}: {json:?}");
     Ok(())
 }
 
@@ -220,20 +220,20 @@ async fn configure_keeps_other_settings_and_asks_before_it_deletes(cluster: &Clu
     succeed(cluster, &["topic", "create", "prices", "--compact"]).await?;
     succeed(cluster, &["publish", "prices", "7", "--key", "tea"]).await?;
     succeed(cluster, &["topic", "configure", "prices", "--ttl", "5m"]).await?;
-    let (code, said) = quorate(cluster, &["topic", "configure", "prices", "--compact=false"]).await?;
-    assert_eq!((code, &said[0]["error"]["code"]), (Some(1), &Value::from("WOULD_DELETE_MESSAGES")));
+    let (code, json) = run_json(cluster, &["topic", "configure", "prices", "--compact=false"]).await?;
+    assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("WOULD_DELETE_MESSAGES")));
     let both = TopicConfig { compacted: true, ttl_ms: Some(300_000), ..Default::default() };
     assert_eq!((topic().await?.config, topic().await?.messages), (Some(both), 1));
-    let (_, said) =
-        quorate(cluster, &["topic", "configure", "prices", "--compact=false", "--ttl", "none", "--yes"])
+    let (_, json) =
+        run_json(cluster, &["topic", "configure", "prices", "--compact=false", "--ttl", "none", "--yes"])
             .await?;
-    assert_eq!(said[0]["deleted"]["messages"], 1);
+    assert_eq!(json[0]["deleted"]["messages"], 1);
     assert_eq!((topic().await?.config, topic().await?.messages), (Some(TopicConfig::default()), 0));
     Ok(())
 }
 
 async fn subscription_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> Result<()> {
-    cluster.topic("jobs").await?;
+    cluster.create_subscribed_topic("jobs").await?;
     let client = cluster.client(0)?;
     let mut consumer = client.consume("jobs", ConsumerOptions::default()).await?;
     let configure = async |options: &str| {
@@ -241,7 +241,7 @@ async fn subscription_is_configured_while_a_consumer_is_attached(cluster: &Clust
         succeed(cluster, &command.split(' ').collect::<Vec<_>>()).await
     };
     configure("--max-attempts 1 --topic jobs --filter urgent").await?;
-    let (_, described) = quorate(cluster, &["subscription", "describe", "jobs"]).await?;
+    let (_, described) = run_json(cluster, &["subscription", "describe", "jobs"]).await?;
     assert_eq!(described[0]["backoff"], "exponential:100ms:1m");
     configure("--backoff none --lease-timeout 1m --dead-letter-topic none --dead-letter-expired").await?;
     configure("--dead-letter-age 1d --dead-letter-messages-max 5 --dead-letter-bytes-max 1MB").await?;
@@ -250,20 +250,20 @@ async fn subscription_is_configured_while_a_consumer_is_attached(cluster: &Clust
     for subject in ["routine", "urgent"] {
         publisher.publish("jobs", Message::new("x").subject(subject)).await?;
     }
-    timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??.nack().await?;
-    let ledger = cluster.ledger("jobs").await?;
-    assert_eq!((ledger.routed, ledger.dead, consumer.attachment().borrow().generation), (1, 1, 1));
+    timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??.nack().await?;
+    let counters = cluster.counters("jobs").await?;
+    assert_eq!((counters.routed, counters.dead, consumer.attachment().borrow().generation), (1, 1, 1));
     Ok(())
 }
 
 async fn restarted_worker_uses_up_no_attempts_of_prefetched_messages(cluster: &Cluster) -> Result<()> {
-    cluster.topic("letters").await?;
+    cluster.create_subscribed_topic("letters").await?;
     let client = cluster.client(0)?;
     let batch = (0..100).map(|_| Message::new("x"));
     client.publisher(PublisherOptions::default()).publish_batch("letters", batch).await?;
     for offset in 0..5 {
         let mut consumer = client.consume("letters", ConsumerOptions::default()).await?;
-        let delivery = timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??;
+        let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
         assert_eq!((delivery.offset, delivery.attempt), (offset, 1));
         delivery.ack().await?;
         consumer.close().await;

@@ -1,6 +1,6 @@
-//! Little room on disks.
+//! Tests the behaviour of a cluster that is low on disk space.
 
-use crate::harness::{Cluster, consume, numbered, publish, until};
+use crate::harness::{Cluster, consume, numbered_payloads, publish, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::PublishRequest;
 use quorate_client::v1::publisher_client::PublisherClient;
@@ -8,41 +8,42 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tonic::Code;
 
-/// More than any disk has.
-const NEVER_ENOUGH: &str = "--disk-free-bytes-min=18446744073709551615";
+/// Requires more free space than any disk has.
+const UNREACHABLE_FREE_SPACE: &str = "--disk-free-bytes-min=18446744073709551615";
 
-/// The stable reason with which a node refuses one message; none when it takes it.
-async fn refused(address: &str) -> Result<Option<String>> {
+/// Publishes one message and returns the reason code if it is refused, or `None` if it is accepted.
+async fn publish_refusal(address: &str) -> Result<Option<String>> {
     let mut publisher = PublisherClient::connect(format!("http://{address}")).await?;
     let messages = vec![Default::default()];
-    let answer = publisher
+    let response = publisher
         .publish(PublishRequest { topic: "orders".to_owned(), messages, ..Default::default() })
         .await;
-    let Some(status) = answer.err() else { return Ok(None) };
+    let Some(status) = response.err() else { return Ok(None) };
     ensure!(status.code() == Code::ResourceExhausted, "{status:?}");
-    Ok(Some(status.metadata().get("quorate-reason").context("no reason")?.to_str()?.to_owned()))
+    Ok(Some(
+        status.metadata().get("quorate-reason").context("the error has no reason code")?.to_str()?.to_owned(),
+    ))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_no_majority_has_room_publishes_are_refused_through_every_node_and_consuming_goes_on()
--> Result<()> {
+async fn low_disk_on_a_majority_blocks_publishing_but_not_consuming() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     let confirmed = Arc::new(AtomicU64::new(0));
-    let published = publish(&cluster.client(0)?, "orders", numbered("p", 100), &confirmed).await?;
+    let published = publish(&cluster.client(0)?, "orders", numbered_payloads("p", 100), &confirmed).await?;
 
-    // The first two run out of room; whoever leads, the third alone is no majority.
+    // Two nodes run out of space. The third alone is not a majority, whichever node leads.
     for node in 0..2 {
         cluster.nodes[node].kill().await?;
-        cluster.nodes[node].arguments = vec![NEVER_ENOUGH.to_owned()];
+        cluster.nodes[node].arguments = vec![UNREACHABLE_FREE_SPACE.to_owned()];
         cluster.nodes[node].start()?;
     }
     cluster.wait_ready().await?;
     for node in &cluster.nodes {
-        until("publishes to be refused", async || {
+        wait_until("publishes to be refused", async || {
             ensure!(
-                refused(&node.address()).await?.as_deref() == Some("DISK_LOW"),
-                "node {} takes one",
+                publish_refusal(&node.address()).await?.as_deref() == Some("DISK_LOW"),
+                "node {} did not refuse the publish with DISK_LOW",
                 node.id
             );
             Ok(())
@@ -58,8 +59,8 @@ async fn when_no_majority_has_room_publishes_are_refused_through_every_node_and_
         cluster.nodes[node].start()?;
     }
     cluster.wait_ready().await?;
-    until("publishes to be taken again", async || {
-        ensure!(refused(&cluster.nodes[2].address()).await?.is_none(), "it is refused");
+    wait_until("publishes to be accepted again", async || {
+        ensure!(publish_refusal(&cluster.nodes[2].address()).await?.is_none(), "the publish was refused");
         Ok(())
     })
     .await?;

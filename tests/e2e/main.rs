@@ -1,29 +1,33 @@
-//! Real processes, real disks, `kill -9`, real clients.
+//! End-to-end tests with real processes, disks and clients, and `kill -9`.
 //!
-//! Each test starts a cluster of its own from the built binary. One test runs on each core, except for tests that depend
-//! on the speed of the machine, which run alone ([`harness::Turn`]). `cargo test` runs one test for each guarantee, `cargo e2e` runs all of
-//! them. A test ends with [`harness::Cluster::finish`], which checks what must hold at the end of every story: no node panicked
-//! or ended by itself, all replicas are equal, and every subscription's ledger adds up.
+//! Each test starts its own cluster from the built binary. One test runs per core, except that tests which depend on
+//! the host's speed run alone ([`harness::TestLock`]). `cargo test` runs one test for each guarantee, and `cargo e2e`
+//! runs all of them. A `rule_N_` prefix refers to a numbered rule in ARCHITECTURE.md.
+//!
+//! A test ends with [`harness::Cluster::finish`], which checks that no node panicked or exited unexpectedly, that all
+//! replicas are equal, and that every subscription's counters add up.
 
-#![allow(clippy::expect_used, reason = "a test ends by a panic that says what was expected")]
+#![allow(clippy::expect_used, reason = "tests fail by panicking")]
 #![allow(
     unreachable_pub,
-    reason = "a test target exports nothing; `pub` says what its modules offer each other"
+    reason = "a test target exports nothing; `pub` marks items shared between its modules"
 )]
 
 mod access;
 mod attacks;
 mod backup;
 mod commands;
-mod confirmed;
 mod damage;
+mod dead_letters;
 mod disk;
-mod doors;
+mod documentation;
+mod durability;
+mod endpoints;
 mod formation;
 mod harness;
-mod letters;
-mod members;
-mod namespaces;
+mod membership;
+mod monitoring;
+mod network;
 mod operations;
 mod pods;
 mod prefetch;
@@ -34,8 +38,7 @@ mod rejoin;
 mod shards;
 mod sharing;
 mod shutdown;
-mod slow;
+mod slow_consumer;
 mod tls;
 mod tour;
 mod traces;
-mod watching;

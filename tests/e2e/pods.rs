@@ -1,25 +1,26 @@
-//! Commands as they run in a Kubernetes pod: the `preStop` hook, and an audit on a read-only file system.
+//! Tests commands as they run in a Kubernetes pod: the `preStop` hook, and an audit on a read-only file system.
 
-use crate::harness::{Authority, Cluster, quorate, run, run_within, until};
+use crate::harness::{Authority, Cluster, quorate, run, run_with_timeout, wait_until};
 use anyhow::{Result, ensure};
 use futures::future::join_all;
 use std::time::Duration;
 
-/// Far below the hook's own timeout of 10 minutes.
-const PROMPTLY: Duration = Duration::from_secs(30);
+/// The timeout for commands that must not wait. Far below the hook's own timeout of 10 minutes.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 const HOOK: [&str; 4] = ["cluster", "drain", "--local", "--unless-all-stop"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
 async fn hooks_do_not_wait_for_each_other_when_all_nodes_stop() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     let stops = cluster.nodes.iter_mut().map(|node| async move {
         let address = node.address();
-        let ended =
-            run_within(PROMPTLY, &[&HOOK[..], &["--timeout=10m", "--nodes", &address]].concat()).await?;
-        ensure!(ended.code == Some(0), "the hook of node {} failed: {}", node.id, ended.stderr);
-        ensure!(node.terminate(PROMPTLY).await?.success(), "node {} did not stop cleanly", node.id);
+        let output =
+            run_with_timeout(SHORT_TIMEOUT, &[&HOOK[..], &["--timeout=10m", "--nodes", &address]].concat())
+                .await?;
+        ensure!(output.code == Some(0), "the hook of node {} failed: {}", node.id, output.stderr);
+        ensure!(node.terminate(SHORT_TIMEOUT).await?.success(), "node {} did not stop cleanly", node.id);
         anyhow::Ok(())
     });
     join_all(stops).await.into_iter().collect::<Result<()>>()?;
@@ -38,30 +39,35 @@ async fn hook_protects_the_majority_while_another_node_stays() -> Result<()> {
     let down = cluster.followers().await?[0];
     cluster.nodes[down].kill().await?;
     let address = cluster.nodes[(down + 1) % 3].address();
-    let ended = run(&[&HOOK[..], &["--timeout=10s", "--nodes", &address]].concat()).await?;
-    ensure!(ended.stderr.contains("QUORUM_AT_RISK"), "{}{}", ended.stdout, ended.stderr);
+    let output = run(&[&HOOK[..], &["--timeout=10s", "--nodes", &address]].concat()).await?;
+    ensure!(output.stderr.contains("QUORUM_AT_RISK"), "{}{}", output.stdout, output.stderr);
     cluster.nodes[down].start()?;
     cluster.wait_ready().await?;
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn drain_gives_up_at_once_on_a_certificate_error() -> Result<()> {
+async fn drain_fails_immediately_on_a_certificate_error() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     let authority = Authority::new(cluster.directory()?, "ca")?;
-    let stranger = Authority::new(cluster.directory()?, "other-ca")?;
+    let other_authority = Authority::new(cluster.directory()?, "other-ca")?;
     let files = authority.issue("node", 2090)?;
-    cluster.options = authority.trusted(None)?;
+    cluster.options = authority.client_options(None)?;
     cluster.nodes[0].arguments = vec![
         format!("--tls-client-cert={}", files.cert.display()),
         format!("--tls-client-key={}", files.key.display()),
     ];
     cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
-    let (address, ca) = (cluster.nodes[0].address(), format!("--ca={}", stranger.ca.display()));
-    let ended =
-        run_within(PROMPTLY, &[&HOOK[..], &["--timeout=10m", "--nodes", &address, &ca]].concat()).await?;
-    ensure!(ended.code == Some(6) && ended.stderr.contains("a certificate was rejected"), "{}", ended.stderr);
+    let (address, ca) = (cluster.nodes[0].address(), format!("--ca={}", other_authority.ca.display()));
+    let output =
+        run_with_timeout(SHORT_TIMEOUT, &[&HOOK[..], &["--timeout=10m", "--nodes", &address, &ca]].concat())
+            .await?;
+    ensure!(
+        output.code == Some(6) && output.stderr.contains("a certificate was rejected"),
+        "{}",
+        output.stderr
+    );
     cluster.finish().await
 }
 
@@ -79,8 +85,8 @@ async fn audit_needs_no_temporary_directory() -> Result<()> {
         &cluster.nodes[0].address(),
     ]);
     audit.env_clear().env("TMPDIR", cluster.directory()?.join("missing")).kill_on_drop(true);
-    let ended = tokio::time::timeout(4 * PROMPTLY, audit.output()).await??;
-    ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+    let output = tokio::time::timeout(4 * SHORT_TIMEOUT, audit.output()).await??;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     cluster.finish().await
 }
 
@@ -92,15 +98,16 @@ async fn drain_stops_waiting_when_its_caller_disconnects() -> Result<()> {
     let client = cluster.client_of(0)?;
     let is_waiting = async |expected| {
         let nodes = client.status().await?.nodes;
-        let waits = nodes.iter().any(|node| node.unready.starts_with(quorate_node::WAITING_TO_DRAIN));
+        let waits =
+            nodes.iter().any(|node| node.not_ready_reason.starts_with(quorate_node::WAITING_TO_DRAIN));
         ensure!(waits == expected, "{nodes:?}");
         Ok(())
     };
     let ten_minutes = Duration::from_secs(600);
     tokio::select! {
         drained = client.drain(1, ten_minutes, ten_minutes) => anyhow::bail!("the drain did not wait: {drained:?}"),
-        waiting = until("the drain to wait", async || is_waiting(true).await) => waiting?,
+        waiting = wait_until("the drain to wait", async || is_waiting(true).await) => waiting?,
     }
-    until("the drain to end", async || is_waiting(false).await).await?;
+    wait_until("the drain to end", async || is_waiting(false).await).await?;
     cluster.finish().await
 }

@@ -1,6 +1,6 @@
-//! A consumer whose messages are too large to prefetch up to its credit.
+//! Tests a consumer whose messages are too large to prefetch up to its credit.
 
-use crate::harness::{Cluster, PATIENCE, get};
+use crate::harness::{Cluster, WAIT_TIMEOUT, get};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::SubscriptionConfig;
 use quorate_client::{ConsumerOptions, Message, PublisherOptions};
@@ -9,9 +9,10 @@ use tokio::time::{interval, timeout};
 
 const MESSAGES: u64 = 100;
 const MESSAGE_BYTES: usize = 1_000_000;
-/// The limit of 4 messages, the HTTP/2 window and the node's queue, with a margin.
+/// The most messages that may be sent ahead of the worker: the prefetch limit of 4, the HTTP/2 window and the node's
+/// queue, plus a margin.
 const AHEAD_MAX: u64 = 30;
-/// The work on all messages takes longer than a lease, so the leases of unsent messages have to be extended.
+/// Processing time per message. The total exceeds the lease timeout, so the leases of unsent messages must be extended.
 const WORK: Duration = Duration::from_millis(100);
 const LEASE_TIMEOUT_MS: u64 = 5_000;
 
@@ -32,7 +33,7 @@ async fn slow_worker_prefetches_few_large_messages_and_uses_up_no_attempts() -> 
     let mut consumer = client.consume("videos", options).await?;
     let mut work = interval(WORK);
     for position in 0..MESSAGES {
-        let delivery = timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??;
+        let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
         let found = (delivery.position, delivery.attempt);
         ensure!(found == (position, 1), "expected the first attempt of {position}, found {found:?}");
         work.tick().await;

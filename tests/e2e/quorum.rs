@@ -1,6 +1,6 @@
-//! Without a majority nothing is promised, and the caller is told in time.
+//! Tests that a cluster without a majority confirms nothing and fails requests in time.
 
-use crate::harness::{Cluster, consume, numbered, publish};
+use crate::harness::{Cluster, consume, numbered_payloads, publish};
 use anyhow::{Context, Result};
 use quorate_client::v1::PublishRequest;
 use quorate_client::v1::publisher_client::PublisherClient;
@@ -17,16 +17,16 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
 const DEADLINE: Duration = Duration::from_secs(8);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_a_publish_fails_retryably_within_the_deadline() -> Result<()> {
+async fn publish_without_majority_fails_retryably_within_the_deadline() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     for node in &mut cluster.nodes {
         node.arguments.push(format!("--operation-timeout-ms={}", OPERATION_TIMEOUT.as_millis()));
         node.start()?;
     }
     cluster.wait_ready().await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     let confirmed = Arc::new(AtomicU64::new(0));
-    let early = publish(&cluster.client(0)?, "orders", numbered("early", 100), &confirmed).await?;
+    let early = publish(&cluster.client(0)?, "orders", numbered_payloads("early", 100), &confirmed).await?;
     let leader = cluster.leader().await?;
     for follower in cluster.followers().await? {
         cluster.nodes[follower].kill().await?;
@@ -34,27 +34,29 @@ async fn without_a_majority_a_publish_fails_retryably_within_the_deadline() -> R
 
     let address = format!("http://{}", cluster.nodes[leader].address());
     let mut publisher = PublisherClient::connect(address).await?;
-    let began = Instant::now();
-    // One message, empty: an empty message is encoded as nothing.
+    let start = Instant::now();
+    // The request needs one message, which can be empty.
     let request = PublishRequest {
         topic: "orders".to_owned(),
         messages: vec![Default::default()],
         ..Default::default()
     };
-    let answer = timeout(DEADLINE, publisher.publish(request)).await.context("it hangs")?;
-    let status = answer.err().context("a publish without a majority must not be confirmed")?;
-    let reason = status.metadata().get("quorate-reason").context("no reason")?.to_str()?.to_owned();
-    let reason = Reason::from_code(&reason).with_context(|| format!("{reason} is no code"))?;
-    assert_eq!(reason.kind(), Kind::Retryable, "{status:?} after {:?}", began.elapsed());
+    let response = timeout(DEADLINE, publisher.publish(request)).await.context("the publish timed out")?;
+    let status = response.err().context("a publish without a majority must not be confirmed")?;
+    let reason =
+        status.metadata().get("quorate-reason").context("the error has no reason code")?.to_str()?.to_owned();
+    let reason =
+        Reason::from_code(&reason).with_context(|| format!("{reason} is not a known reason code"))?;
+    assert_eq!(reason.kind(), Kind::Retryable, "{status:?} after {:?}", start.elapsed());
     assert_eq!(status.code(), Code::Unavailable, "{status:?}");
 
-    // With a majority again everything confirmed is there.
+    // After the majority is restored, every confirmed message must be delivered.
     for node in cluster.nodes.iter_mut().filter(|n| !n.is_running()) {
         node.start()?;
     }
     cluster.wait_ready().await?;
     let client = cluster.client(0)?;
-    publish(&client, "orders", numbered("late", 100), &confirmed).await?;
+    publish(&client, "orders", numbered_payloads("late", 100), &confirmed).await?;
     let consumed = consume(&client, "orders", 200).await?;
     let lost: Vec<&String> = early.keys().filter(|p| !consumed.payloads.contains(p)).collect();
     assert!(lost.is_empty(), "LOST: {lost:?}");

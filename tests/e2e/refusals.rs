@@ -1,6 +1,7 @@
-//! Bad input gets an error that names the thing and has a stable reason, and changes nothing.
+//! Tests that invalid requests change nothing, and fail with a stable reason code and a message that names the
+//! offending value.
 
-use crate::harness::{Cluster, run, until};
+use crate::harness::{Cluster, run, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use futures::stream;
 use quorate_client::v1::consume_request::Request;
@@ -18,116 +19,120 @@ use quorate_client::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// One byte more than a message may have by default, headers and all.
+/// One byte more than the default size limit of a message, which includes its headers.
 const TOO_LARGE: usize = (1 << 20) + 1;
 
-/// Where a session's number ends and that of its group begins.
+/// Number of low bits in a session ID that number the session within its group. The higher bits identify the group.
 const SESSION_BITS: u32 = 40;
 
-/// What an operation was refused with.
-trait Refused {
-    fn refused(self) -> Result<Refusal>;
+/// Extracts the refusal from the result of an operation.
+trait IntoRefusal {
+    fn into_refusal(self) -> Result<Refusal>;
 }
 
-impl<T> Refused for Result<T, CallError> {
-    fn refused(self) -> Result<Refusal> {
-        match self.err().context("it was done")? {
+impl<T> IntoRefusal for Result<T, CallError> {
+    fn into_refusal(self) -> Result<Refusal> {
+        match self.err().context("the operation succeeded")? {
             CallError::Refused(refusal) => Ok(refusal),
             error @ CallError::TimedOut { .. } => Err(error.into()),
         }
     }
 }
 
-impl<T> Refused for Result<T, PublishError> {
-    fn refused(self) -> Result<Refusal> {
-        match self.err().context("it was done")? {
+impl<T> IntoRefusal for Result<T, PublishError> {
+    fn into_refusal(self) -> Result<Refusal> {
+        match self.err().context("the operation succeeded")? {
             PublishError::Refused(refusal) => Ok(refusal),
             error => Err(error.into()),
         }
     }
 }
 
-impl<T> Refused for Result<T, ConsumeError> {
-    fn refused(self) -> Result<Refusal> {
-        match self.err().context("it was done")? {
+impl<T> IntoRefusal for Result<T, ConsumeError> {
+    fn into_refusal(self) -> Result<Refusal> {
+        match self.err().context("the operation succeeded")? {
             ConsumeError::Refused(refusal) => Ok(refusal),
             error => Err(error.into()),
         }
     }
 }
 
-/// The reason is the one, and the text names the thing.
-fn expect(reason: Reason, names: &str, outcome: impl Refused) -> Result<()> {
-    let refusal = outcome.refused().with_context(|| format!("{reason} for {names} was expected"))?;
-    ensure!(refusal.reason == reason, "{reason} was expected, not {refusal}");
-    ensure!(refusal.message.contains(names), "the text of {refusal} does not name {names}");
+/// Checks that the operation was refused with `reason`, and that the message contains `fragment`.
+fn expect_refusal(reason: Reason, fragment: &str, outcome: impl IntoRefusal) -> Result<()> {
+    let refusal = outcome.into_refusal().with_context(|| format!("expected {reason} for {fragment}"))?;
+    ensure!(refusal.reason == reason, "expected {reason}, got {refusal}");
+    ensure!(refusal.message.contains(fragment), "the text of {refusal} does not name {fragment}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_done_is_refused_with_its_reason_and_names_the_thing() -> Result<()> {
+async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     let client = cluster.client(0)?;
     let publisher = client.publisher(PublisherOptions::default());
     let small = || Message::new("small");
 
-    expect(Reason::TopicNotFound, "nowhere", publisher.publish("nowhere", small()).await)?;
-    expect(Reason::TopicNotFound, "nowhere", client.describe_topic("nowhere").await)?;
-    expect(Reason::TopicNotFound, "nowhere", client.bind("nowhere", "orders", "#").await)?;
-    expect(Reason::SubscriptionNotFound, "nobody", client.describe_subscription("nobody").await)?;
-    expect(
+    expect_refusal(Reason::TopicNotFound, "nowhere", publisher.publish("nowhere", small()).await)?;
+    expect_refusal(Reason::TopicNotFound, "nowhere", client.describe_topic("nowhere").await)?;
+    expect_refusal(Reason::TopicNotFound, "nowhere", client.bind("nowhere", "orders", "#").await)?;
+    expect_refusal(Reason::SubscriptionNotFound, "nobody", client.describe_subscription("nobody").await)?;
+    expect_refusal(
         Reason::SubscriptionNotFound,
         "nobody",
         client.consume("nobody", ConsumerOptions::default()).await,
     )?;
-    expect(Reason::BindingNotFound, "orders.paid", client.unbind("orders", "orders", "orders.paid").await)?;
+    expect_refusal(
+        Reason::BindingNotFound,
+        "orders.paid",
+        client.unbind("orders", "orders", "orders.paid").await,
+    )?;
     let elsewhere = client.namespace("elsewhere");
-    expect(
+    expect_refusal(
         Reason::NamespaceNotFound,
         "elsewhere",
         elsewhere.create_topic("orders", Default::default()).await,
     )?;
-    expect(Reason::NamespaceNotEmpty, "default", client.delete_namespace("default").await)?;
-    expect(Reason::InvalidArgument, "17 shards", client.create_namespace("wide", 17).await)?;
+    expect_refusal(Reason::NamespaceNotEmpty, "default", client.delete_namespace("default").await)?;
+    expect_refusal(Reason::InvalidArgument, "17 shards", client.create_namespace("wide", 17).await)?;
     let many = [("orders", "#"); 1_001];
-    expect(
+    expect_refusal(
         Reason::LimitReached,
         "1000",
         client.create_subscription("bound", Default::default(), &many).await,
     )?;
 
-    expect(Reason::InvalidArgument, "a b", client.create_topic("a b", Default::default()).await)?;
-    expect(Reason::InvalidArgument, "topic", client.create_topic("", Default::default()).await)?;
-    expect(Reason::InvalidArgument, "paid*", client.bind("orders", "orders", "paid*").await)?;
-    expect(
+    expect_refusal(Reason::InvalidArgument, "a b", client.create_topic("a b", Default::default()).await)?;
+    expect_refusal(Reason::InvalidArgument, "topic", client.create_topic("", Default::default()).await)?;
+    expect_refusal(Reason::InvalidArgument, "paid*", client.bind("orders", "orders", "paid*").await)?;
+    expect_refusal(
         Reason::InvalidArgument,
         "subject",
         publisher.publish("orders", small().subject("x".repeat(256))).await,
     )?;
     let large = Message::new(vec![b'x'; TOO_LARGE]);
-    expect(Reason::MessageTooLarge, "1048576", publisher.publish("orders", large).await)?;
+    expect_refusal(Reason::MessageTooLarge, "1048576", publisher.publish("orders", large).await)?;
 
     let mut raw = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
-    let topics = PublishRequest { more: vec![Default::default(); 50_000], ..Default::default() };
-    let status = raw.publish(topics).await.err().context("it was done")?;
+    let topics = PublishRequest { extra_topics: vec![Default::default(); 50_000], ..Default::default() };
+    let status = raw.publish(topics).await.err().context("the operation succeeded")?;
     ensure!(status.message().contains("the limit is 10000"), "{status}");
     let commit = (0..50_000).fold(Commit::new(), |commit, _| commit.publish("orders", small()));
-    expect(Reason::LimitReached, "the limit is 10000", publisher.commit(commit).await)?;
+    expect_refusal(Reason::LimitReached, "the limit is 10000", publisher.commit(commit).await)?;
 
-    // A refused message has used up its number and nothing else: the publisher goes on.
+    // A refused message only uses up its sequence number, so the publisher can continue.
     let receipt = publisher.publish("orders", small()).await?;
-    assert_eq!(receipt.offset, 0, "nothing that was refused was stored");
+    assert_eq!(receipt.offset, 0, "refused messages must not be stored");
     let mut beyond =
         client.read("orders", ReadOptions { from: ReadFrom::Offset(7), ..ReadOptions::default() });
-    expect(Reason::OffsetOutOfRange, "7", beyond.next().await.context("an answer")?)?;
+    expect_refusal(Reason::OffsetOutOfRange, "7", beyond.next().await.context("no response")?)?;
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settling_what_is_not_leased_is_stale_and_changes_nothing() -> Result<()> {
+async fn settling_unleased_messages_is_stale_and_changes_nothing() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     cluster.client(0)?.publisher(PublisherOptions::default()).publish("orders", Message::new("one")).await?;
 
     let settlement = |first, last, attempt| Settlement {
@@ -139,7 +144,7 @@ async fn settling_what_is_not_leased_is_stale_and_changes_nothing() -> Result<()
     };
     let settle = quorate_client::v1::Settle {
         id: 1,
-        // Not there yet; there under another attempt; everything there will ever be.
+        // A position that does not exist yet, the wrong attempt, and all future positions.
         settlements: vec![settlement(5, 5, 1), settlement(0, 0, 2), settlement(1, u64::MAX, 1)],
     };
     let attach = Attach { subscription: "orders".to_owned(), credit: 1, ..Attach::default() };
@@ -153,14 +158,14 @@ async fn settling_what_is_not_leased_is_stale_and_changes_nothing() -> Result<()
             settled = Some(answer);
         }
     }
-    let settled = settled.context("a settle is answered")?;
-    ensure!(settled.error.is_none(), "a stale lease is an answer, no error: {settled:?}");
-    let none = |result: &SettleResult| result.settled == 0 && result.stale > 0;
-    ensure!(settled.results.len() == 3 && settled.results.iter().all(none), "{:?}", settled.results);
-    // The end of the stream detaches the consumer; its lease returns with that entry.
-    until("the message to be had again", async || {
-        let ledger = cluster.ledger("orders").await?;
-        ensure!((ledger.acked, ledger.ready) == (0, 1), "{ledger:?}");
+    let settled = settled.context("the settle got no response")?;
+    ensure!(settled.error.is_none(), "a stale lease must not be an error: {settled:?}");
+    let all_stale = |result: &SettleResult| result.settled == 0 && result.stale > 0;
+    ensure!(settled.results.len() == 3 && settled.results.iter().all(all_stale), "{:?}", settled.results);
+    // Closing the stream detaches the consumer, which requeues its leased message.
+    wait_until("the message to be requeued", async || {
+        let counters = cluster.counters("orders").await?;
+        ensure!((counters.acked, counters.ready) == (0, 1), "{counters:?}");
         Ok(())
     })
     .await?;
@@ -168,14 +173,14 @@ async fn settling_what_is_not_leased_is_stale_and_changes_nothing() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rule_8_a_client_cannot_use_up_the_numbers_of_a_nodes_session() -> Result<()> {
+async fn rule_8_client_cannot_use_the_session_of_a_node() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     let mut publisher = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
-    // The first session of a group is the node's own: whatever a client calls by that number is not its.
+    // The first session of a group belongs to the node, so a client must not be able to use its ID.
     let opened = publisher.open_session(OpenSessionRequest::default()).await?.into_inner().session;
     let session = opened >> SESSION_BITS << SESSION_BITS | 1;
-    ensure!(session != opened, "the first session is the node's own");
+    ensure!(session != opened, "the first session must belong to the node");
     let request = move |sequence| PublishRequest {
         session,
         sequence,
@@ -186,11 +191,11 @@ async fn rule_8_a_client_cannot_use_up_the_numbers_of_a_nodes_session() -> Resul
     let mut answers = publisher.publish_stream(stream::iter((1..=20).map(request))).await?.into_inner();
     while let Some(answer) = answers.message().await? {
         let Some(Outcome::Error(error)) = answer.outcome else {
-            bail!("a foreign number was taken: {answer:?}")
+            bail!("a publish in the node's session was accepted: {answer:?}")
         };
         ensure!(error.reason == "SESSION_NOT_FOUND", "{error:?}");
     }
-    // The node's own operations go on.
+    // The node's own session still works.
     let mut publish = async || {
         let request = PublishRequest { session: 0, sequence: 0, ..request(0) };
         anyhow::Ok(publisher.publish(request).await?.into_inner())
@@ -203,9 +208,9 @@ async fn rule_8_a_client_cannot_use_up_the_numbers_of_a_nodes_session() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rule_8_a_client_cannot_take_the_session_that_a_node_gets_next() -> Result<()> {
+async fn rule_8_client_cannot_claim_the_next_session_of_a_node() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     let mut publisher = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
     let session = publisher.open_session(OpenSessionRequest::default()).await?.into_inner().session + 1;
     let request = |session, sequence| PublishRequest {
@@ -217,19 +222,21 @@ async fn rule_8_a_client_cannot_take_the_session_that_a_node_gets_next() -> Resu
     };
     let (requests, queue) = mpsc::channel(1);
     let mut answers = publisher.publish_stream(ReceiverStream::new(queue)).await?.into_inner();
-    let mut ask = async || {
+    let mut expect_not_found = async || {
         requests.send(request(session, 1)).await?;
-        let answer = answers.message().await?.context("no answer")?;
-        let Some(Outcome::Error(error)) = answer.outcome else { bail!("it was taken: {answer:?}") };
+        let answer = answers.message().await?.context("no response")?;
+        let Some(Outcome::Error(error)) = answer.outcome else {
+            bail!("the publish was accepted: {answer:?}")
+        };
         ensure!(error.reason == "SESSION_NOT_FOUND", "{error:?}");
         Ok(())
     };
-    ask().await?;
+    expect_not_found().await?;
     cluster.nodes[2].kill().await?;
     cluster.nodes[2].start()?;
     cluster.wait_ready().await?;
-    ask().await?;
-    // What that node publishes under its own numbers is stored.
+    expect_not_found().await?;
+    // Publishes that use the restarted node's own session are stored.
     let mut restarted = PublisherClient::connect(format!("http://{}", cluster.nodes[2].address())).await?;
     for offset in 0..3 {
         let answer = restarted.publish(request(0, 0)).await?.into_inner();
@@ -240,7 +247,7 @@ async fn rule_8_a_client_cannot_take_the_session_that_a_node_gets_next() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rule_8_a_session_ends_with_its_namespace_and_is_not_somebody_elses_in_the_next() -> Result<()> {
+async fn rule_8_session_is_invalid_in_a_recreated_namespace() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut publisher = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
     let client = cluster.client(0)?;
@@ -249,24 +256,24 @@ async fn rule_8_a_session_ends_with_its_namespace_and_is_not_somebody_elses_in_t
         let request = OpenSessionRequest { namespace: "shop".to_owned(), ..Default::default() };
         anyhow::Ok(publisher.open_session(request).await?.into_inner().session)
     };
-    let mut former = Vec::new();
+    let mut old_sessions = Vec::new();
     for _ in 0..2 {
-        former.push(open().await?);
+        old_sessions.push(open().await?);
         client.delete_namespace("shop").await?;
     }
     let other = open().await?;
     let within_its_group = |session: u64| session & ((1 << SESSION_BITS) - 1);
-    for session in former {
+    for session in old_sessions {
         ensure!(
             within_its_group(session) == within_its_group(other),
-            "the test must be about the same number"
+            "the test needs sessions with the same number within their groups"
         );
         let request =
             PublishRequest { namespace: "shop".to_owned(), session, sequence: 1, ..Default::default() };
         let mut answers = publisher.publish_stream(stream::iter([request])).await?.into_inner();
-        let answer = answers.message().await?.context("no answer")?;
+        let answer = answers.message().await?.context("no response")?;
         let Some(Outcome::Error(error)) = answer.outcome else {
-            bail!("a former session goes on: {answer:?}")
+            bail!("a session of the deleted namespace was accepted: {answer:?}")
         };
         ensure!(error.reason == "SESSION_NOT_FOUND", "{error:?}");
     }
@@ -276,19 +283,19 @@ async fn rule_8_a_session_ends_with_its_namespace_and_is_not_somebody_elses_in_t
 /// Exit statuses, as `quorate options` lists them.
 const REFUSED: Option<i32> = Some(1);
 const USAGE: Option<i32> = Some(2);
-const NOT_NOW: Option<i32> = Some(3);
+const RETRYABLE: Option<i32> = Some(3);
 
-/// A bad command line: its exit status, and what it must say on standard error.
-struct Bad<'a> {
+/// An invalid command line, with its expected exit status and the texts expected on standard error.
+struct BadCommand<'a> {
     arguments: &'a [&'a str],
     exit: Option<i32>,
-    says: &'a [&'a str],
+    stderr_contains: &'a [&'a str],
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_binary_says_what_is_wrong_and_exits_with_the_status_of_its_kind() -> Result<()> {
+async fn cli_prints_the_error_and_exits_with_the_matching_status() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     let address = cluster.nodes[0].address();
     let nodes = ["--nodes", address.as_str()];
     let typo = cluster.nodes[0].directory.with_file_name("typo.toml");
@@ -301,33 +308,37 @@ async fn the_binary_says_what_is_wrong_and_exits_with_the_status_of_its_kind() -
     let consume = ["consume", "nobody", nodes[0], nodes[1]];
     let silent = ["topic", "list", "--nodes", "127.0.0.1:1", "--timeout", "1s"];
     let commands = [
-        Bad { arguments: &publish, exit: REFUSED, says: &["TOPIC_NOT_FOUND", "nowhere"] },
-        Bad { arguments: &create, exit: REFUSED, says: &["INVALID_ARGUMENT", "a b"] },
-        Bad { arguments: &bind, exit: REFUSED, says: &["INVALID_ARGUMENT", "paid*"] },
-        Bad { arguments: &consume, exit: REFUSED, says: &["SUBSCRIPTION_NOT_FOUND", "nobody"] },
-        Bad { arguments: &["no-such-command"], exit: USAGE, says: &["no-such-command"] },
-        Bad { arguments: &["serve", "--config", &typo], exit: USAGE, says: &["nodee"] },
-        Bad { arguments: &["serve", "--node", "0"], exit: USAGE, says: &["0"] },
-        // Nobody listens on port 1.
-        Bad { arguments: &silent, exit: NOT_NOW, says: &["127.0.0.1:1"] },
+        BadCommand { arguments: &publish, exit: REFUSED, stderr_contains: &["TOPIC_NOT_FOUND", "nowhere"] },
+        BadCommand { arguments: &create, exit: REFUSED, stderr_contains: &["INVALID_ARGUMENT", "a b"] },
+        BadCommand { arguments: &bind, exit: REFUSED, stderr_contains: &["INVALID_ARGUMENT", "paid*"] },
+        BadCommand {
+            arguments: &consume,
+            exit: REFUSED,
+            stderr_contains: &["SUBSCRIPTION_NOT_FOUND", "nobody"],
+        },
+        BadCommand { arguments: &["no-such-command"], exit: USAGE, stderr_contains: &["no-such-command"] },
+        BadCommand { arguments: &["serve", "--config", &typo], exit: USAGE, stderr_contains: &["nodee"] },
+        BadCommand { arguments: &["serve", "--node", "0"], exit: USAGE, stderr_contains: &["0"] },
+        // No process listens on port 1.
+        BadCommand { arguments: &silent, exit: RETRYABLE, stderr_contains: &["127.0.0.1:1"] },
     ];
     for command in &commands {
-        let finished = run(command.arguments).await?;
-        ensure!(finished.code == command.exit, "{:?}: {finished:?}", command.arguments);
-        for text in command.says {
-            ensure!(finished.stderr.contains(text), "{:?} says no {text}: {finished:?}", command.arguments);
+        let output = run(command.arguments).await?;
+        ensure!(output.code == command.exit, "{:?}: {output:?}", command.arguments);
+        for text in command.stderr_contains {
+            ensure!(output.stderr.contains(text), "{:?} did not print {text}: {output:?}", command.arguments);
         }
-        ensure!(finished.stdout.is_empty(), "{:?} prints an error as a result", command.arguments);
+        ensure!(output.stdout.is_empty(), "{:?} printed an error to standard output", command.arguments);
     }
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_script_reads_the_reason_from_json() -> Result<()> {
+async fn json_error_contains_the_reason_code() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let address = cluster.nodes[0].address();
-    let finished = run(&["publish", "nowhere", "x", "--nodes", &address, "--output", "json"]).await?;
-    let document: serde_json::Value = serde_json::from_str(&finished.stderr).context(finished.stderr)?;
+    let output = run(&["publish", "nowhere", "x", "--nodes", &address, "--output", "json"]).await?;
+    let document: serde_json::Value = serde_json::from_str(&output.stderr).context(output.stderr)?;
     assert_eq!(document["error"]["code"], "TOPIC_NOT_FOUND");
     assert_eq!(document["error"]["exit"], 1);
     cluster.finish().await

@@ -1,6 +1,6 @@
-//! A namespace with four shards, led by different nodes.
+//! Tests a namespace with four shards: per-key order, merged statistics and commits across shards.
 
-use crate::harness::{Cluster, PATIENCE, until};
+use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::{self, SubscriptionConfig, SubscriptionKind, TopicConfig};
 use quorate_client::{
@@ -15,8 +15,8 @@ const SHARDS: u32 = 4;
 const KEYS: u64 = 24;
 const PER_KEY: u64 = 100;
 
-/// First deliveries, by consumer group: what came of each key, in order.
-type Came = Arc<Mutex<BTreeMap<String, BTreeMap<String, Vec<u64>>>>>;
+/// The message numbers of first attempts in order of delivery, by subscription and key.
+type FirstDeliveries = Arc<Mutex<BTreeMap<String, BTreeMap<String, Vec<u64>>>>>;
 
 async fn prepare(client: &Client) -> Result<()> {
     client.create_namespace("shop", SHARDS).await?;
@@ -28,15 +28,19 @@ async fn prepare(client: &Client) -> Result<()> {
     Ok(())
 }
 
-async fn take(mut consumer: Consumer, name: &'static str, came: Came) -> Result<()> {
+async fn record_deliveries(
+    mut consumer: Consumer,
+    name: &'static str,
+    delivered: FirstDeliveries,
+) -> Result<()> {
     while let Some(delivery) = consumer.next().await {
         let delivery = delivery?;
         let key = String::from_utf8(delivery.message.key.to_vec())?;
         let number = u64::from_le_bytes(delivery.message.payload[..].try_into()?);
-        // Another attempt is one that may have come before: its consumer's node was killed.
+        // Later attempts may repeat a message that was delivered through the killed node.
         if delivery.attempt == 1 {
-            let mut came = came.lock().expect("nobody panics with it");
-            came.entry(name.to_owned()).or_default().entry(key).or_default().push(number);
+            let mut delivered = delivered.lock().expect("the mutex is not poisoned");
+            delivered.entry(name.to_owned()).or_default().entry(key).or_default().push(number);
         }
         // Not awaited: one ack at a time would take minutes. The test waits until all messages are acked.
         drop(delivery.ack());
@@ -44,36 +48,39 @@ async fn take(mut consumer: Consumer, name: &'static str, came: Came) -> Result<
     Ok(())
 }
 
-/// The leader of each shard, by group.
+/// Returns the leader of each of the given groups.
 async fn leaders(cluster: &Cluster, groups: &[u64]) -> Result<Vec<u64>> {
     let status = cluster.status().await?;
     let leader = |id: &u64| {
         let group = status.groups.iter().find(|group| group.id == *id);
-        group.map(|group| group.leader).filter(|leader| *leader > 0).with_context(|| format!("of group {id}"))
+        group
+            .map(|group| group.leader)
+            .filter(|leader| *leader > 0)
+            .with_context(|| format!("group {id} has no leader"))
     };
     groups.iter().map(leader).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn rule_5_each_key_comes_in_its_order_from_four_shards_though_a_leader_is_killed() -> Result<()> {
+async fn rule_5_key_order_holds_across_shards_after_leader_crash() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let client = cluster.client(0)?.namespace("shop");
     prepare(&client).await?;
     let groups = client.namespaces().await?.into_iter().find(|n| n.name == "shop").context("shop")?.groups;
-    until("leaders on all nodes", async || {
+    wait_until("leaders on all nodes", async || {
         let leaders = leaders(&cluster, &groups).await?;
         ensure!(leaders.iter().collect::<BTreeSet<_>>().len() == 3, "{leaders:?}");
         Ok(())
     })
     .await?;
 
-    let came = Came::default();
+    let delivered = FirstDeliveries::default();
     let mut tasks = JoinSet::new();
     for (node, name) in [(0, "keyed"), (1, "keyed"), (1, "shared"), (2, "shared")] {
         let consumer =
             cluster.client(node)?.namespace("shop").consume(name, ConsumerOptions::default()).await?;
-        tasks.spawn(take(consumer, name, Arc::clone(&came)));
+        tasks.spawn(record_deliveries(consumer, name, Arc::clone(&delivered)));
     }
     let publisher = cluster.client(1)?.namespace("shop").publisher(PublisherOptions::default());
     let mut confirmed = Vec::new();
@@ -89,33 +96,40 @@ async fn rule_5_each_key_comes_in_its_order_from_four_shards_though_a_leader_is_
     for confirmation in confirmed {
         confirmation.await?;
     }
-    // All of it is settled: what came is all that will come.
+    // Once all messages are acked, there are no further deliveries.
     for name in ["keyed", "shared"] {
-        until("everything to be acked", async || {
+        wait_until("everything to be acked", async || {
             let described = cluster.client(0)?.namespace("shop").describe_subscription(name).await?;
-            let ledger = described.subscription.and_then(|s| s.ledger).context("a ledger")?;
-            ensure!(ledger.acked == KEYS * PER_KEY, "{name}: {ledger:?}");
+            let counters = described
+                .subscription
+                .and_then(|s| s.counters)
+                .context("the subscription has no counters")?;
+            ensure!(counters.acked == KEYS * PER_KEY, "{name}: {counters:?}");
             Ok(())
         })
         .await?;
     }
-    let came = came.lock().expect("nobody panics with it").clone();
-    for (key, numbers) in &came["keyed"] {
-        assert!(numbers.is_sorted(), "key {key} came as {numbers:?}");
+    let delivered = delivered.lock().expect("the mutex is not poisoned").clone();
+    for (key, numbers) in &delivered["keyed"] {
+        assert!(numbers.is_sorted(), "key {key} was delivered in the order {numbers:?}");
     }
-    for (name, keys) in &came {
+    for (name, keys) in &delivered {
         for (key, numbers) in keys {
-            let once: BTreeSet<&u64> = numbers.iter().collect();
-            assert_eq!(once.len(), numbers.len(), "{name}: a first attempt of key {key} came twice");
+            let distinct: BTreeSet<&u64> = numbers.iter().collect();
+            assert_eq!(
+                distinct.len(),
+                numbers.len(),
+                "{name}: a first attempt of key {key} was delivered twice"
+            );
         }
     }
     tasks.abort_all();
-    stored_once(&client).await?;
+    check_stored_once(&client).await?;
     cluster.finish().await
 }
 
-/// What is stored is what was published, each key in its order, whatever node was asked again.
-async fn stored_once(client: &Client) -> Result<()> {
+/// Checks that each message is stored exactly once and in the order of its key, despite retries through other nodes.
+async fn check_stored_once(client: &Client) -> Result<()> {
     let mut stored: BTreeMap<Vec<u8>, Vec<u64>> = BTreeMap::new();
     let mut shards = BTreeSet::new();
     let mut reader = client.read("clicks", ReadOptions { linearizable: true, ..ReadOptions::default() });
@@ -125,7 +139,7 @@ async fn stored_once(client: &Client) -> Result<()> {
         let number = u64::from_le_bytes(message.message.payload[..].try_into()?);
         stored.entry(message.message.key.to_vec()).or_default().push(number);
     }
-    assert_eq!(shards.len(), SHARDS as usize, "keys lie on all shards");
+    assert_eq!(shards.len(), SHARDS as usize, "every shard must have keys");
     assert_eq!(stored.len() as u64, KEYS);
     for numbers in stored.values() {
         assert_eq!(*numbers, (0..PER_KEY).collect::<Vec<u64>>());
@@ -135,11 +149,11 @@ async fn stored_once(client: &Client) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn a_subscription_is_on_every_shard_and_what_is_known_of_it_is_the_sum() -> Result<()> {
+async fn subscription_spans_all_shards_and_sums_their_counters() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?.namespace("shop");
     prepare(&client).await?;
-    // Of four shards these are at home on 1 and 2.
+    // With four shards, the home shards of these topics are 1 and 2.
     client.create_topic("orders", TopicConfig::default()).await?;
     client.create_topic("invoices", TopicConfig::default()).await?;
     client.bind("orders", "shared", "#").await?;
@@ -151,29 +165,29 @@ async fn a_subscription_is_on_every_shard_and_what_is_known_of_it_is_the_sum() -
         publisher.publish("orders", message).await?;
     }
     let described = client.describe_subscription("shared").await?;
-    let whole = described.subscription.context("it is there")?;
-    assert_eq!(whole.ledger.unwrap_or_default().ready, 2 * KEYS);
-    let parts: Vec<u64> = whole.shards.iter().map(|s| s.ledger.unwrap_or_default().ready).collect();
-    assert_eq!((parts.len(), parts.iter().sum::<u64>()), (4, 2 * KEYS));
-    assert!(parts[1] >= KEYS, "orders is at home on shard 1: {parts:?}");
+    let total = described.subscription.context("the subscription is missing")?;
+    assert_eq!(total.counters.unwrap_or_default().ready, 2 * KEYS);
+    let per_shard: Vec<u64> = total.shards.iter().map(|s| s.counters.unwrap_or_default().ready).collect();
+    assert_eq!((per_shard.len(), per_shard.iter().sum::<u64>()), (4, 2 * KEYS));
+    assert!(per_shard[1] >= KEYS, "the home shard of orders must be 1: {per_shard:?}");
     assert_eq!(described.bindings.len(), 2);
     let topics = client.topics().await?;
-    let clicks = topics.iter().find(|topic| topic.name == "clicks").context("it is listed")?;
+    let clicks = topics.iter().find(|topic| topic.name == "clicks").context("the topic is not listed")?;
     assert_eq!((topics.len(), clicks.next_offset, clicks.shards.len()), (3, KEYS, 4));
 
     assert_eq!(client.purge_subscription("shared").await?, 2 * KEYS);
     let to = quorate_client::SeekTo::Mark("begin".to_owned());
     client.seek_subscription("shared", to).await?;
     let mut consumer = client.consume("shared", ConsumerOptions::default()).await?;
-    let mut came = 0;
-    while came < KEYS {
-        let delivery = timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??;
-        came += u64::from(&*delivery.topic == "clicks");
+    let mut delivered = 0;
+    while delivered < KEYS {
+        let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
+        delivered += u64::from(&*delivery.topic == "clicks");
         delivery.ack().await?;
     }
     consumer.close().await;
 
-    // A delete that one shard refuses leaves the others as they were.
+    // If one shard refuses the delete, the other shards must stay unchanged.
     let refused = client.delete_namespace("shop").await.map_err(|e| e.refusal().reason);
     assert_eq!(refused, Err(Reason::NamespaceNotEmpty));
     client.create_topic("dead", TopicConfig::default()).await?;
@@ -183,12 +197,12 @@ async fn a_subscription_is_on_every_shard_and_what_is_known_of_it_is_the_sum() -
     for topic in ["clicks", "orders", "invoices", "dead"] {
         client.delete_topic(topic).await?;
     }
-    until("what was deleted to be taken out", async || Ok(client.delete_namespace("shop").await?)).await?;
+    wait_until("the deletions to complete", async || Ok(client.delete_namespace("shop").await?)).await?;
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_across_shards_is_refused_by_client_and_node_and_nothing_of_it_is_done() -> Result<()> {
+async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?.namespace("shop");
     prepare(&client).await?;
@@ -198,7 +212,7 @@ async fn a_commit_across_shards_is_refused_by_client_and_node_and_nothing_of_it_
     let publisher = client.publisher(PublisherOptions::default());
     publisher.publish("orders", Message::new("a book")).await?;
     let mut consumer = client.consume("packing", ConsumerOptions::default()).await?;
-    let delivery = timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??;
+    let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
     assert_eq!(delivery.shard(), 1);
     let reason = |refused: Result<_, PublishError>| match refused {
         Err(PublishError::Refused(refusal)) => Some(refusal.reason),
@@ -206,21 +220,21 @@ async fn a_commit_across_shards_is_refused_by_client_and_node_and_nothing_of_it_
     };
     let across = || Commit::new().ack(&delivery).publish("invoices", Message::new("an invoice"));
     assert_eq!(reason(publisher.commit(across()).await), Some(Reason::CrossShard));
-    // A client that does not look is refused by the shard.
-    let blind = client.on_shard(1).publisher(PublisherOptions::default());
-    assert_eq!(reason(blind.commit(across()).await), Some(Reason::CrossShard));
-    let strange = blind.publish("clicks", Message::new("x").key("k0")).await.map(|_| Vec::new());
-    assert_eq!(reason(strange), Some(Reason::WrongShard), "of four shards `k0` belongs on 3");
-    let ledger = client.describe_subscription("packing").await?.subscription.and_then(|s| s.ledger);
-    assert_eq!(ledger.map(|ledger| (ledger.leased, ledger.acked)), Some((1, 0)));
-    // What has one home is one step.
-    let here = Commit::new().ack(&delivery).publish("orders", Message::new("another book"));
-    publisher.commit(here).await?;
+    // A client that is pinned to a shard skips its own check, so the shard refuses the commit.
+    let pinned = client.on_shard(1).publisher(PublisherOptions::default());
+    assert_eq!(reason(pinned.commit(across()).await), Some(Reason::CrossShard));
+    let misrouted = pinned.publish("clicks", Message::new("x").key("k0")).await.map(|_| Vec::new());
+    assert_eq!(reason(misrouted), Some(Reason::WrongShard), "with four shards, `k0` maps to shard 3");
+    let counters = client.describe_subscription("packing").await?.subscription.and_then(|s| s.counters);
+    assert_eq!(counters.map(|counters| (counters.leased, counters.acked)), Some((1, 0)));
+    // A commit within one shard succeeds.
+    let same_shard = Commit::new().ack(&delivery).publish("orders", Message::new("another book"));
+    publisher.commit(same_shard).await?;
     let dead = SubscriptionConfig { dead_letter_topic: "orders".to_owned(), ..Default::default() };
     let refused = client.create_subscription("careful", dead, &[]).await.map_err(|e| e.refusal().reason);
     assert_eq!(refused, Err(Reason::CrossShard));
-    let kept: Vec<v1::Subscription> = client.subscriptions().await?;
-    assert!(kept.iter().all(|subscription| subscription.name != "careful"));
+    let subscriptions: Vec<v1::Subscription> = client.subscriptions().await?;
+    assert!(subscriptions.iter().all(|subscription| subscription.name != "careful"));
     consumer.close().await;
     cluster.finish().await
 }

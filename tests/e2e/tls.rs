@@ -1,6 +1,6 @@
-//! Who is let in by certificates, and who is not.
+//! Tests TLS on the client and peer ports: certificate checks and certificate rotation.
 
-use crate::harness::{Authority, Cluster, consume, get, numbered, publish, until};
+use crate::harness::{Authority, Cluster, consume, get, numbered_payloads, publish, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{CallError, Client, ClientOptions, KeyFiles, Reason, Refusal};
 use std::sync::Arc;
@@ -10,27 +10,27 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-/// When the certificates end with which a cluster begins, and those that replace them.
-const YEARS: [i32; 2] = [2090, 2091];
-/// The 1st of January of the latter, in seconds since 1970.
-const REPLACED: &str = "3818448000";
+/// The expiry years of the initial certificates and of their replacements.
+const EXPIRY_YEARS: [i32; 2] = [2090, 2091];
+/// The expiry of the replacement certificates (1 January 2091) as a Unix timestamp.
+const NEW_EXPIRY: &str = "3818448000";
 
-/// A cluster that speaks TLS on both ports, with an authority for each.
-struct Secured {
+/// A cluster with TLS on the client and peer ports, and a separate certificate authority for each.
+struct TlsCluster {
     cluster: Cluster,
     clients: Authority,
     peers: Authority,
 }
 
-impl Secured {
-    /// `for_everybody`: clients need no certificate.
-    async fn start(nodes: usize, for_everybody: bool) -> Result<Self> {
+impl TlsCluster {
+    /// Starts the cluster. Clients need a certificate unless `allow_anonymous` is set.
+    async fn start(nodes: usize, allow_anonymous: bool) -> Result<Self> {
         let mut cluster = Cluster::new(nodes)?;
         let clients = Authority::new(cluster.directory()?, "clients-ca")?;
         let peers = Authority::new(cluster.directory()?, "peers-ca")?;
         for node in &mut cluster.nodes {
-            let client = clients.issue(&format!("client-{}", node.id), YEARS[0])?;
-            let peer = peers.issue(&format!("peer-{}", node.id), YEARS[0])?;
+            let client = clients.issue(&format!("client-{}", node.id), EXPIRY_YEARS[0])?;
+            let peer = peers.issue(&format!("peer-{}", node.id), EXPIRY_YEARS[0])?;
             let mut paths = vec![
                 ("client-cert", client.cert),
                 ("client-key", client.key),
@@ -38,15 +38,15 @@ impl Secured {
                 ("peer-key", peer.key),
                 ("peer-ca", peers.ca.clone()),
             ];
-            if !for_everybody {
+            if !allow_anonymous {
                 paths.push(("client-ca", clients.ca.clone()));
             }
             node.arguments =
                 paths.iter().map(|(what, path)| format!("--tls-{what}={}", path.display())).collect();
             node.arguments.push("--log-filter=info,quorate_wire=debug,openraft=error,h2=warn".to_owned());
         }
-        let own = if for_everybody { None } else { Some(clients.issue("somebody", YEARS[0])?) };
-        cluster.options = clients.trusted(own)?;
+        let own = if allow_anonymous { None } else { Some(clients.issue("somebody", EXPIRY_YEARS[0])?) };
+        cluster.options = clients.client_options(own)?;
         for node in &mut cluster.nodes {
             node.start()?;
         }
@@ -54,11 +54,11 @@ impl Secured {
         Ok(Self { cluster, clients, peers })
     }
 
-    /// All certificates anew.
-    fn replace(&self) -> Result<()> {
+    /// Overwrites the certificates of all nodes with new ones.
+    fn rotate_certificates(&self) -> Result<()> {
         for node in &self.cluster.nodes {
-            self.clients.issue(&format!("client-{}", node.id), YEARS[1])?;
-            self.peers.issue(&format!("peer-{}", node.id), YEARS[1])?;
+            self.clients.issue(&format!("client-{}", node.id), EXPIRY_YEARS[1])?;
+            self.peers.issue(&format!("peer-{}", node.id), EXPIRY_YEARS[1])?;
         }
         Ok(())
     }
@@ -66,32 +66,35 @@ impl Secured {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn certificates_are_replaced_under_load_and_nothing_is_lost() -> Result<()> {
-    let mut secured = Secured::start(3, true).await?;
-    secured.cluster.topic("orders").await?;
+async fn certificate_rotation_under_load_loses_nothing() -> Result<()> {
+    let mut secured = TlsCluster::start(3, true).await?;
+    secured.cluster.create_subscribed_topic("orders").await?;
     let confirmed = Arc::new(AtomicU64::new(0));
     let publishing = {
         let (client, confirmed) = (secured.cluster.client(0)?, Arc::clone(&confirmed));
-        tokio::spawn(async move { publish(&client, "orders", numbered("load", 3_000), &confirmed).await })
+        tokio::spawn(
+            async move { publish(&client, "orders", numbered_payloads("load", 3_000), &confirmed).await },
+        )
     };
-    until("the load to be under way", async || {
+    wait_until("the load to start", async || {
         ensure!(confirmed.load(Ordering::Relaxed) > 100, "{confirmed:?} are confirmed");
         Ok(())
     })
     .await?;
-    secured.replace()?;
+    secured.rotate_certificates()?;
     for node in &secured.cluster.nodes {
-        until("the new certificates to count", async || {
+        wait_until("the new certificates to be loaded", async || {
             let (_, metrics) = get(node.ports.http, "/metrics").await?;
             for port in ["client", "peer"] {
-                let expiry = format!("quorate_tls_certificate_expiry_seconds{{port=\"{port}\"}} {REPLACED}");
+                let expiry =
+                    format!("quorate_tls_certificate_expiry_seconds{{port=\"{port}\"}} {NEW_EXPIRY}");
                 ensure!(metrics.contains(&expiry), "{expiry} is not in:\n{metrics}");
             }
             Ok(())
         })
         .await?;
     }
-    // Every connection of this one is made anew, with the new certificates.
+    // A restart makes the node open new connections, which use the new certificates.
     secured.cluster.nodes[2].kill().await?;
     secured.cluster.nodes[2].start()?;
     secured.cluster.wait_ready().await?;
@@ -102,70 +105,81 @@ async fn certificates_are_replaced_under_load_and_nothing_is_lost() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn plain_text_to_a_port_that_speaks_tls_is_refused_at_once() -> Result<()> {
-    let secured = Secured::start(1, true).await?;
+async fn plaintext_on_a_tls_port_is_refused_immediately() -> Result<()> {
+    let secured = TlsCluster::start(1, true).await?;
     let node = &secured.cluster.nodes[0];
-    let began = Instant::now();
+    let started_at = Instant::now();
     let plain = Client::new(&[node.address()], ClientOptions::default())?;
-    let refusal = refused(plain.status().await)?;
+    let refusal = into_refusal(plain.status().await)?;
     ensure!(refusal.reason == Reason::PermissionDenied, "{refusal}");
-    ensure!(began.elapsed() < Duration::from_secs(5), "it took {:?}", began.elapsed());
+    ensure!(started_at.elapsed() < Duration::from_secs(5), "the refusal took {:?}", started_at.elapsed());
     for port in [node.ports.client, node.ports.peer] {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await?;
         let mut answer = String::new();
         timeout(Duration::from_secs(5), stream.read_to_string(&mut answer)).await??;
-        ensure!(answer.starts_with("HTTP/1.1 400") && answer.contains("speaks TLS"), "{answer:?}");
+        ensure!(answer.starts_with("HTTP/1.1 400") && answer.contains("requires TLS"), "{answer:?}");
     }
     secured.cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_without_a_certificate_of_the_authority_is_turned_away() -> Result<()> {
-    let secured = Secured::start(1, false).await?;
-    secured.cluster.client(0)?.status().await.context("one of the authority is let in")?;
-    let stranger = Authority::new(secured.cluster.directory()?, "strangers-ca")?;
-    let foreign = stranger.issue("foreign", YEARS[0])?;
+async fn client_without_trusted_certificate_is_rejected() -> Result<()> {
+    let secured = TlsCluster::start(1, false).await?;
+    secured
+        .cluster
+        .client(0)?
+        .status()
+        .await
+        .context("a client with a trusted certificate must be accepted")?;
+    let other_authority = Authority::new(secured.cluster.directory()?, "strangers-ca")?;
+    let foreign = other_authority.issue("foreign", EXPIRY_YEARS[0])?;
     let address = secured.cluster.nodes[0].address();
     for own in [None, Some(foreign)] {
-        not_reached(&address, secured.clients.trusted(own)?).await?;
+        expect_connect_failure(&address, secured.clients.client_options(own)?).await?;
     }
-    // And the other way round: who trusts another authority does not talk to this node.
-    let error = not_reached(&address, stranger.trusted(None)?).await?;
-    ensure!(error.contains("certificate"), "the reason is told: {error}");
+    // Conversely, a client that trusts another authority rejects the node.
+    let error = expect_connect_failure(&address, other_authority.client_options(None)?).await?;
+    ensure!(error.contains("certificate"), "the error must give the reason: {error}");
     secured.cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_without_a_certificate_of_the_cluster_is_turned_away() -> Result<()> {
-    let secured = Secured::start(1, true).await?;
+async fn peer_without_trusted_certificate_is_rejected() -> Result<()> {
+    let secured = TlsCluster::start(1, true).await?;
     let address = format!("127.0.0.1:{}", secured.cluster.nodes[0].ports.peer);
     let dial = async |own: Option<KeyFiles>| {
-        let options = secured.peers.trusted(own)?;
+        let options = secured.peers.client_options(own)?;
         let channel = options.connect.channel(&address, &options.channel)?;
         let answered = timeout(Duration::from_secs(10), quorate_wire::ping(channel)).await?;
         anyhow::Ok(answered.is_ok())
     };
-    ensure!(dial(Some(secured.peers.issue("peer-9", YEARS[0])?)).await?, "a node is let in");
-    ensure!(!dial(None).await?, "nobody comes in without a certificate");
-    let of_clients = secured.clients.issue("peer-9", YEARS[0])?;
-    ensure!(!dial(Some(of_clients)).await?, "nobody comes in with one of the clients' authority");
+    ensure!(
+        dial(Some(secured.peers.issue("peer-9", EXPIRY_YEARS[0])?)).await?,
+        "a peer with a trusted certificate must be accepted"
+    );
+    ensure!(!dial(None).await?, "a peer without a certificate was accepted");
+    let client_certificate = secured.clients.issue("peer-9", EXPIRY_YEARS[0])?;
+    ensure!(
+        !dial(Some(client_certificate)).await?,
+        "a peer with a certificate from the client authority was accepted"
+    );
     secured.cluster.finish().await
 }
 
-fn refused<T>(outcome: Result<T, CallError>) -> Result<Refusal> {
+fn into_refusal<T>(outcome: Result<T, CallError>) -> Result<Refusal> {
     match outcome {
-        Ok(_) => bail!("it was done"),
+        Ok(_) => bail!("the operation succeeded"),
         Err(CallError::Refused(refusal)) => Ok(refusal),
         Err(error) => Err(error.into()),
     }
 }
 
-/// What a client says that never gets through.
-async fn not_reached(address: &str, options: ClientOptions) -> Result<String> {
+/// Checks that a client with these options cannot connect, and returns its last error message.
+async fn expect_connect_failure(address: &str, options: ClientOptions) -> Result<String> {
     let options = ClientOptions { call_timeout: Duration::from_secs(2), ..options };
     match Client::new(&[address], options)?.status().await {
-        Ok(_) => bail!("it was let in"),
+        Ok(_) => bail!("the client was accepted"),
         Err(CallError::TimedOut { last, .. }) => Ok(last.message),
         Err(error) => Err(error.into()),
     }

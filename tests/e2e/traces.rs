@@ -1,6 +1,6 @@
-//! Messages that are followed from node to node.
+//! Tests that nodes export OpenTelemetry spans for a message as it passes through the cluster.
 
-use crate::harness::{Cluster, until};
+use crate::harness::{Cluster, wait_until};
 use anyhow::{Context, Result, ensure};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
-/// Keeps what it is told.
+/// An OpenTelemetry collector that stores all exported spans in memory.
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<Span>>>);
 
@@ -34,7 +34,7 @@ impl TraceService for Collector {
 }
 
 impl Collector {
-    /// Listens on a port that the system chooses, and says which.
+    /// Starts the server on an ephemeral port, and returns the port.
     async fn start(&self) -> Result<u16> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
@@ -43,7 +43,7 @@ impl Collector {
         Ok(port)
     }
 
-    fn of(&self, parent: TraceParent) -> Vec<Span> {
+    fn spans_of(&self, parent: TraceParent) -> Vec<Span> {
         let spans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         spans.iter().filter(|span| span.trace_id == parent.trace()).cloned().collect()
     }
@@ -58,7 +58,7 @@ fn node(span: &Span) -> Option<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_is_followed_from_its_publish_to_its_ack_over_two_nodes_as_one_trace() -> Result<()> {
+async fn one_trace_covers_a_message_from_publish_to_ack_across_nodes() -> Result<()> {
     let collector = Collector::default();
     let port = collector.start().await?;
     let mut cluster = Cluster::new(3)?;
@@ -67,25 +67,26 @@ async fn a_message_is_followed_from_its_publish_to_its_ack_over_two_nodes_as_one
         node.start()?;
     }
     cluster.wait_ready().await?;
-    cluster.topic("orders").await?;
+    cluster.create_subscribed_topic("orders").await?;
     let followers = cluster.followers().await?;
     let (one, other) = (followers[0], followers[1]);
 
     let options = PublisherOptions { prefer_leader: false, ..PublisherOptions::default() };
     let publisher = cluster.client_of(one)?.publisher(options);
-    let (followed, not_wanted) = (TraceParent::begin([7, 8], 9, true), TraceParent::begin([7, 9], 9, false));
-    publisher.publish("orders", Message::new("a book").trace(followed)).await?;
-    publisher.publish("orders", Message::new("two pens").trace(not_wanted)).await?;
+    let (sampled, unsampled) =
+        (TraceParent::new_root([7, 8], 9, true), TraceParent::new_root([7, 9], 9, false));
+    publisher.publish("orders", Message::new("a book").trace(sampled)).await?;
+    publisher.publish("orders", Message::new("two pens").trace(unsampled)).await?;
     let mut consumer = cluster.client_of(other)?.consume("orders", ConsumerOptions::default()).await?;
-    for parent in [followed, not_wanted] {
-        let delivery = consumer.next().await.context("the end")??;
+    for parent in [sampled, unsampled] {
+        let delivery = consumer.next().await.context("the consumer ended")??;
         ensure!(delivery.message.trace_parent() == Some(parent), "{delivery:?}");
         delivery.ack().await?;
     }
     consumer.close().await;
 
-    let spans = until("all spans to be told", async || {
-        let spans = collector.of(followed);
+    let spans = wait_until("all spans to be exported", async || {
+        let spans = collector.spans_of(sampled);
         let names: BTreeSet<&str> = spans.iter().map(|span| span.name.as_str()).collect();
         let all = ["quorate commit", "quorate deliver", "quorate publish", "quorate settle"];
         ensure!(names.iter().eq(&all), "{names:?}");
@@ -93,13 +94,16 @@ async fn a_message_is_followed_from_its_publish_to_its_ack_over_two_nodes_as_one
     })
     .await?;
     for span in &spans {
-        ensure!(span.parent_span_id == followed.span(), "{span:?}");
+        ensure!(span.parent_span_id == sampled.span(), "{span:?}");
         ensure!(span.start_time_unix_nano <= span.end_time_unix_nano && span.status.is_none(), "{span:?}");
     }
-    let of = |name: &str| spans.iter().find(|span| span.name == name).and_then(node);
+    let node_of = |name: &str| spans.iter().find(|span| span.name == name).and_then(node);
     let ids = [one, other].map(|index| i64::try_from(cluster.nodes[index].id).unwrap_or_default());
-    ensure!(of("quorate publish") == Some(ids[0]) && of("quorate settle") == Some(ids[1]), "{spans:?}");
-    ensure!(of("quorate commit").is_some_and(|leader| !ids.contains(&leader)), "{spans:?}");
-    ensure!(collector.of(not_wanted).is_empty(), "its publisher did not want it to be followed");
+    ensure!(
+        node_of("quorate publish") == Some(ids[0]) && node_of("quorate settle") == Some(ids[1]),
+        "{spans:?}"
+    );
+    ensure!(node_of("quorate commit").is_some_and(|leader| !ids.contains(&leader)), "{spans:?}");
+    ensure!(collector.spans_of(unsampled).is_empty(), "an unsampled trace must have no spans");
     cluster.finish().await
 }

@@ -1,64 +1,64 @@
-//! The planted bugs: mistakes that the code can be told to make ([`quorate_types::probe::planted`]), each of which the
-//! oracle must notice.
+//! The list of planted bugs: deliberate mistakes in production code that the simulator can enable, to verify that its
+//! invariant checks detect them.
 //!
-//! To add one: `probe::planted("…")` where the mistake is made, and its name here. A bug that seeds rarely show gets a story in
-//! `tests/rare_faults.rs` instead.
+//! To add one, guard the mistake with [`quorate_types::simulation::bug_enabled`] and add its name here. A bug that random seeds
+//! rarely trigger gets a scenario in `tests/rare_faults.rs` instead.
 
-/// The bugs that seeds must notice.
+/// Names of the planted bugs that random seeds must detect.
 pub const BUGS: &[&str] = &[
-    // The log and its disk.
+    // Storage.
     "skip the fsync",
     "acknowledge before the fsync",
-    "go on after a failed fsync",
+    "continue after a failed fsync",
     "ignore checksums",
-    "retire a segment that is needed",
+    "retire a segment that is still in use",
     "an unreadable sector stops the node",
     "write rows ahead of the log",
     // Consensus.
     "forget the vote",
     "vote with an empty disk",
     "confirm before commit",
-    "purge one too many",
-    "apply twice",
+    "purge one entry too many",
+    "apply an entry twice",
     "a snapshot leaves out a row",
-    "read without asking a majority",
+    "read without a quorum check",
     "connect by name only",
-    // The machine.
-    "ignore the attempt of a settle",
-    "a nack is an ack",
+    // The state machine.
+    "ignore the attempt number of a settlement",
+    "treat a nack as an ack",
     "an attempt is not counted",
-    "a commit with a stale lease publishes all the same",
+    "a commit with a stale lease still publishes",
     "leases of a detached consumer are dropped",
     "a dead letter is lost",
-    "a seek leaves leases",
-    "nobody is taken over",
+    "a seek does not revoke leases",
+    "ignore the identity of a reattaching consumer",
     "two consumers are active",
     "two consumers share a key",
-    "what expired is delivered",
-    "a full backlog keeps what is oldest",
-    "a full backlog takes publishes",
+    "deliver expired messages",
+    "a full backlog does not evict",
+    "a full backlog accepts publishes",
     "one publish in fifty is not routed",
-    "what comes on two ways is stored twice",
-    "a snapshot forgets the numbers of sessions",
-    "a fenced producer is let in",
-    "a message id is not known again",
+    "a message forwarded by two paths is stored twice",
+    "a snapshot loses session sequence numbers",
+    "accept a fenced producer",
+    "a duplicate message ID is not detected",
     // Nodes and clients.
-    "a late subscription misses a message",
-    "a message is not looked at for its headers",
-    "compaction copies another message",
-    "compaction lets go of what is the newest",
+    "a backfill misses a message",
+    "a header scan misses a message",
+    "compaction copies the wrong message",
+    "compaction drops the newest value of a key",
     "a dead letter is replaced by its neighbour",
-    "gathering mixes up messages",
-    "a reply is taken for another one",
+    "merging blocks mixes up messages",
+    "a reply is matched to the wrong request",
     "expire nodes too early",
-    "send again under a new number",
-    "a key goes to the shard whose turn it is",
-    "a leader without room keeps leading",
+    "retry with a new sequence number",
+    "ignore the key when choosing a shard",
+    "a leader short of disk or memory keeps leading",
     "a slow leader keeps leading",
 ];
 
-/// The bug of this name.
+/// Looks up a name in [`BUGS`] and returns it as a static string.
 #[must_use]
-pub fn bug(name: &str) -> Option<&'static str> {
+pub fn find_bug(name: &str) -> Option<&'static str> {
     BUGS.iter().find(|bug| **bug == name).copied()
 }

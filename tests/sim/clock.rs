@@ -1,14 +1,14 @@
-//! A node's wall clock: simulated time, off by an offset and a drift that faults change.
+//! The simulated wall clock of a node: simulated time plus an offset and a drift, which faults change.
 
 use crate::determinism::{EPOCH_MS, elapsed};
 use quorate_types::{Clock, Millis};
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// One node's clock.
+/// One node's wall clock.
 #[derive(Debug, Default)]
 pub(crate) struct SimClock {
     offset_ms: AtomicI64,
-    /// Parts per million by which it runs too fast.
+    /// How much too fast the clock runs, in parts per million. Negative if it runs slow.
     drift_ppm: AtomicI64,
 }
 
@@ -17,7 +17,7 @@ impl SimClock {
         self.drift_ppm.store(ppm, Ordering::Relaxed);
     }
 
-    /// Jumps.
+    /// Moves the clock forward by `ms` milliseconds, or back if `ms` is negative.
     pub(crate) fn jump(&self, ms: i64) {
         self.offset_ms.fetch_add(ms, Ordering::Relaxed);
     }
@@ -33,7 +33,7 @@ impl Clock for SimClock {
     fn now(&self) -> Millis {
         let elapsed = i64::try_from(elapsed().as_millis()).unwrap_or(i64::MAX);
         let drift = elapsed.saturating_mul(self.drift_ppm.load(Ordering::Relaxed)) / 1_000_000;
-        let off = elapsed + drift + self.offset_ms.load(Ordering::Relaxed);
-        Millis::new(EPOCH_MS.saturating_add_signed(off))
+        let since_epoch_ms = elapsed + drift + self.offset_ms.load(Ordering::Relaxed);
+        Millis::new(EPOCH_MS.saturating_add_signed(since_epoch_ms))
     }
 }

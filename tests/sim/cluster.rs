@@ -1,4 +1,5 @@
-//! The nodes: production's `Node::start` on simulated hosts, and what can be done to them from outside.
+//! The simulated nodes. Each runs the production `Node::start` on a turmoil host, with a simulated disk, row store,
+//! clock and memory. Faults and scenarios kill, restart and control them through [`SimNode`].
 
 use crate::clock::SimClock;
 use crate::memory::SimMemory;
@@ -17,21 +18,21 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use turmoil::Sim;
 
-/// How long a node that is asked to stop may take.
-const STOP_WITHIN: Duration = Duration::from_secs(5);
+/// Time limit for a graceful shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How a node's process is.
+/// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Process {
-    /// It runs.
+pub(crate) enum ProcessState {
+    /// The process is running.
     Up,
-    /// It ended by itself: a failure, a refused start, or because it was asked to.
-    Ended,
-    /// It was killed, or lost its power.
+    /// The process exited: it failed, could not start, or shut down on request.
+    Exited,
+    /// The process was killed, or its machine lost power.
     Down,
 }
 
-/// One node and its machine.
+/// One node and the simulated machine that it runs on.
 pub(crate) struct SimNode {
     pub(crate) id: NodeId,
     pub(crate) host: String,
@@ -39,102 +40,102 @@ pub(crate) struct SimNode {
     pub(crate) store: SimStore,
     pub(crate) clock: Arc<SimClock>,
     pub(crate) memory: Arc<SimMemory>,
-    pub(crate) life: Rc<Life>,
-    /// Since the last start something happened to its disk that may stop it.
-    pub(crate) provoked: Cell<bool>,
-    /// Its disk is about to be full.
-    pub(crate) full: Cell<bool>,
-    /// It is not to come back when it has ended: it was removed.
+    pub(crate) control: Rc<ProcessControl>,
+    /// A fault has hit the node's storage since its last start, so the node is allowed to fail.
+    pub(crate) may_fail: Cell<bool>,
+    /// A full-disk fault is active, so the node is allowed to fail.
+    pub(crate) disk_full: Cell<bool>,
+    /// The node is being removed from the cluster and is not restarted after it exits.
     pub(crate) retired: Cell<bool>,
 }
 
-/// What a node's process and the world outside share.
-pub(crate) struct Life {
+/// State shared between a node's process and the simulator, which sends it requests.
+pub(crate) struct ProcessControl {
     node: RefCell<Option<Node>>,
-    state: Cell<Process>,
+    state: Cell<ProcessState>,
     stop: Notify,
-    hand_over: Notify,
-    /// A node whose vote is to be taken away in the shards that this node leads.
-    unseat: Cell<Option<NodeId>>,
-    unseated: Notify,
-    /// Changes of voters that are not answered.
-    changing: Rc<()>,
-    /// Why it ended by itself, the last time that it did.
+    transfer_leadership: Notify,
+    /// A pending request to remove this voter from the shards that the node leads.
+    voter_to_remove: Cell<Option<NodeId>>,
+    removal_requested: Notify,
+    /// Each membership change in progress holds a clone, so the reference count tells whether one is running.
+    membership_changes: Rc<()>,
+    /// The error with which the process last exited, if any.
     failure: RefCell<Option<String>>,
 }
 
-/// All nodes.
+/// All nodes of a simulation.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<SimNode>,
 }
 
 impl Cluster {
-    /// Three nodes with empty disks, not yet started.
+    /// Creates three nodes with empty disks. Does not start them.
     pub(crate) fn new(plan: &Plan) -> Self {
         Self { nodes: (1..=NODES).map(|n| SimNode::new(plan, n)).collect() }
     }
 
-    /// One more, which joins those that are there.
+    /// Starts an additional node, which joins the existing cluster.
     pub(crate) fn join(&mut self, sim: &mut Sim<'_>, plan: &Plan) {
         let node = SimNode::new(plan, self.nodes.len() as u64 + 1);
         node.register(sim, plan);
         self.nodes.push(node);
     }
 
-    /// Makes them hosts of the simulation, each starting its node.
+    /// Registers each node as a turmoil host, which starts it.
     pub(crate) fn register(&self, sim: &mut Sim<'_>, plan: &Plan) {
         self.nodes.iter().for_each(|node| node.register(sim, plan));
     }
 
-    pub(crate) fn node(&self, at: usize) -> &SimNode {
-        &self.nodes[at % self.nodes.len()]
+    pub(crate) fn node(&self, index: usize) -> &SimNode {
+        &self.nodes[index % self.nodes.len()]
     }
 
-    /// Names of all hosts.
+    /// Host names of all nodes.
     pub(crate) fn hosts(&self) -> Vec<String> {
         self.nodes.iter().map(|n| n.host.clone()).collect()
     }
 }
 
-/// A node's process, from its start to its end.
-async fn live(config: Config, environment: Environment, life: Rc<Life>) -> turmoil::Result {
-    life.state.set(Process::Up);
-    let failure = run(config, environment, &life).await;
-    life.node.take();
-    *life.failure.borrow_mut() = failure;
-    life.state.set(Process::Ended);
-    // The process is gone, and its host is told so from outside: what it left running must not go on until then.
+/// The main function of a node's host: runs the node and records how it exited.
+async fn host_main(config: Config, environment: Environment, control: Rc<ProcessControl>) -> turmoil::Result {
+    control.state.set(ProcessState::Up);
+    let failure = run_node(config, environment, &control).await;
+    control.node.take();
+    *control.failure.borrow_mut() = failure;
+    control.state.set(ProcessState::Exited);
+    // The simulator sees the exit and crashes the host, which also drops any tasks that the node left behind.
     std::future::pending().await
 }
 
-/// Starts a node and keeps it until it fails or is asked to stop. Answers why it failed.
-async fn run(config: Config, environment: Environment, life: &Life) -> Option<String> {
+/// Starts a node and runs it until it fails or is asked to stop. Returns the error, if any.
+async fn run_node(config: Config, environment: Environment, control: &ProcessControl) -> Option<String> {
     let node = match Node::start(config, environment).await {
         Ok(node) => node,
         Err(error) => return Some(error.to_string()),
     };
     let mut failed = node.failed();
-    *life.node.borrow_mut() = Some(node);
+    *control.node.borrow_mut() = Some(node);
     loop {
         tokio::select! {
             biased;
             failed = failed.wait_for(Option::is_some) => return match failed {
                 Ok(failure) => failure.as_ref().map(ToString::to_string),
-                Err(_) => Some("the node is gone".to_owned()),
+                Err(_) => Some("the node was dropped".to_owned()),
             },
-            () = life.stop.notified() => break,
-            () = life.hand_over.notified() => hand_over(life).await,
-            () = life.unseated.notified() => unseat(life),
+            () = control.stop.notified() => break,
+            () = control.transfer_leadership.notified() => transfer_leadership(control).await,
+            () = control.removal_requested.notified() => remove_voter(control),
         }
     }
-    let node = life.node.take()?;
-    node.shutdown(STOP_WITHIN).await;
+    let node = control.node.take()?;
+    node.shutdown(SHUTDOWN_TIMEOUT).await;
     None
 }
 
-/// Asks another voter to lead what this node leads.
-async fn hand_over(life: &Life) {
-    let groups = life.node.borrow().as_ref().map(Node::groups).unwrap_or_default();
+/// Transfers leadership of every group that this node leads to another voter.
+async fn transfer_leadership(control: &ProcessControl) {
+    let groups = control.node.borrow().as_ref().map(Node::groups).unwrap_or_default();
     for group in groups.iter().filter(|group| group.leadership().borrow().me) {
         let me = group.leadership().borrow().leader;
         let other = group.members().voters.into_iter().find(|voter| Some(*voter) != me);
@@ -145,36 +146,36 @@ async fn hand_over(life: &Life) {
     }
 }
 
-/// Takes a node's vote away. Whoever leads then finds that the placement wants it back: it is added as a learner and
-/// promoted again.
-fn unseat(life: &Life) {
-    let Some(node) = life.unseat.take() else { return };
-    let groups = life.node.borrow().as_ref().map(Node::groups).unwrap_or_default();
+/// Removes the requested voter from the shards that this node leads. The leader then sees that the placement still
+/// includes that node, adds it as a learner and promotes it again.
+fn remove_voter(control: &ProcessControl) {
+    let Some(node) = control.voter_to_remove.take() else { return };
+    let groups = control.node.borrow().as_ref().map(Node::groups).unwrap_or_default();
     for group in groups {
         if group.id() == GroupId::SYSTEM || !group.leadership().borrow().me {
             continue;
         }
         let voters = group.members().voters.into_iter().filter(|voter| voter.node != node).collect();
-        let changing = Rc::clone(&life.changing);
+        let membership_changes = Rc::clone(&control.membership_changes);
         tokio::task::spawn_local(async move {
-            // Refused while another change goes on, or without a majority: then it is not done, or half, and mended.
+            // Fails during another change or without a majority. The leader repairs a change that is left half done.
             drop(group.change_voters(voters).await);
-            drop(changing);
+            drop(membership_changes);
         });
     }
 }
 
 impl SimNode {
     fn new(plan: &Plan, n: u64) -> Self {
-        let mut rng = Rng::of(plan.seed, &format!("node {n}"));
-        let life = Life {
+        let mut rng = Rng::new(plan.seed, &format!("node {n}"));
+        let control = ProcessControl {
             node: RefCell::new(None),
-            state: Cell::new(Process::Up),
+            state: Cell::new(ProcessState::Up),
             stop: Notify::new(),
-            hand_over: Notify::new(),
-            unseat: Cell::new(None),
-            unseated: Notify::new(),
-            changing: Rc::new(()),
+            transfer_leadership: Notify::new(),
+            voter_to_remove: Cell::new(None),
+            removal_requested: Notify::new(),
+            membership_changes: Rc::new(()),
             failure: RefCell::new(None),
         };
         Self {
@@ -184,20 +185,20 @@ impl SimNode {
             store: SimStore::new(rng.next()),
             clock: Arc::new(SimClock::default()),
             memory: Arc::new(SimMemory::default()),
-            life: Rc::new(life),
-            provoked: Cell::new(false),
-            full: Cell::new(false),
+            control: Rc::new(control),
+            may_fail: Cell::new(false),
+            disk_full: Cell::new(false),
             retired: Cell::new(false),
         }
     }
 
-    /// Makes it a host of the simulation, which starts its node.
+    /// Registers the node as a turmoil host, which starts it.
     fn register(&self, sim: &mut Sim<'_>, plan: &Plan) {
         let (disk, store) = (self.disk.clone(), self.store.clone());
-        let (clock, life) = (Arc::clone(&self.clock), Rc::clone(&self.life));
+        let (clock, control) = (Arc::clone(&self.clock), Rc::clone(&self.control));
         let memory = Arc::clone(&self.memory);
         let config = plan.config(self.id);
-        let entropy = Arc::new(SeededEntropy::new(Rng::of(plan.seed, &self.host).next()));
+        let entropy = Arc::new(SeededEntropy::new(Rng::new(plan.seed, &self.host).next()));
         sim.host(self.host.as_str(), move || {
             let environment = Environment {
                 disk: disk.mount(),
@@ -213,85 +214,85 @@ impl SimNode {
                 entropy: Arc::clone(&entropy) as Arc<dyn quorate_types::Entropy>,
                 memory: Arc::clone(&memory) as Arc<dyn quorate_types::Memory>,
             };
-            live(config.clone(), environment, Rc::clone(&life))
+            host_main(config.clone(), environment, Rc::clone(&control))
         });
     }
 
-    pub(crate) fn process(&self) -> Process {
-        self.life.state.get()
+    pub(crate) fn process(&self) -> ProcessState {
+        self.control.state.get()
     }
 
-    /// Why it ended by itself, once.
+    /// Removes and returns the error with which the process last exited.
     pub(crate) fn take_failure(&self) -> Option<String> {
-        self.life.failure.take()
+        self.control.failure.take()
     }
 
-    /// The replicas that run on it now; none while it does not run.
+    /// The replicas running on the node. Empty while the node is not running.
     pub(crate) fn groups(&self) -> Vec<Group> {
-        self.life.node.borrow().as_ref().map(Node::groups).unwrap_or_default()
+        self.control.node.borrow().as_ref().map(Node::groups).unwrap_or_default()
     }
 
-    /// Why it does not serve; `None` when it is ready.
-    pub(crate) fn unready(&self) -> Option<String> {
-        match &*self.life.node.borrow() {
+    /// Why the node is not ready to serve, or `None` if it is ready.
+    pub(crate) fn unready_reason(&self) -> Option<String> {
+        match &*self.control.node.borrow() {
             Some(node) => node.unready(),
-            None => Some("it does not run".to_owned()),
+            None => Some("the node is not running".to_owned()),
         }
     }
 
-    /// Its process dies at once; what the kernel had taken from it is still there.
+    /// Kills the process, like `kill -9`. Unsynced writes survive in the simulated page cache.
     pub(crate) fn kill(&self, sim: &mut Sim<'_>) {
-        // The disk first: no destructor may save anything.
+        // Disconnect the disk first, so that destructors cannot write to it.
         self.disk.kill();
         self.store.crash();
-        self.down(sim);
-        net::set_ended(&self.host, true);
+        self.crash_host(sim);
+        net::set_exited(&self.host, true);
     }
 
-    /// Its machine loses its power; what was not synced is lost, kept or torn.
+    /// Cuts the machine's power. Each unsynced write is lost, kept or torn.
     pub(crate) fn cut_power(&self, sim: &mut Sim<'_>) {
         self.disk.crash();
         self.store.crash();
-        self.down(sim);
+        self.crash_host(sim);
     }
 
-    fn down(&self, sim: &mut Sim<'_>) {
+    fn crash_host(&self, sim: &mut Sim<'_>) {
         sim.crash(self.host.as_str());
-        drop(self.life.node.take());
-        self.life.state.set(Process::Down);
+        drop(self.control.node.take());
+        self.control.state.set(ProcessState::Down);
     }
 
-    /// Starts it again on what its disk holds.
+    /// Restarts the node with the current contents of its disk.
     pub(crate) fn start(&self, sim: &mut Sim<'_>) {
         trace::line(format_args!("{} starts", self.host));
-        self.provoked.set(false);
-        self.life.state.set(Process::Up);
-        net::set_ended(&self.host, false);
+        self.may_fail.set(false);
+        self.control.state.set(ProcessState::Up);
+        net::set_exited(&self.host, false);
         sim.bounce(self.host.as_str());
     }
 
-    /// Asks it to hand over and stop, as SIGTERM does.
+    /// Requests a graceful shutdown, like SIGTERM.
     pub(crate) fn stop(&self) {
-        self.life.stop.notify_one();
+        self.control.stop.notify_one();
     }
 
-    /// Asks it to hand over what it leads.
-    pub(crate) fn hand_over(&self) {
-        self.life.hand_over.notify_one();
+    /// Asks the node to transfer leadership of all groups that it leads.
+    pub(crate) fn transfer_leadership(&self) {
+        self.control.transfer_leadership.notify_one();
     }
 
-    /// Whether a change of voters that it was asked for is still going on.
-    pub(crate) fn is_changing(&self) -> bool {
-        Rc::strong_count(&self.life.changing) > 1 || self.life.unseat.get().is_some()
+    /// Whether a voter removal requested from this node is pending or in progress.
+    pub(crate) fn is_changing_members(&self) -> bool {
+        Rc::strong_count(&self.control.membership_changes) > 1 || self.control.voter_to_remove.get().is_some()
     }
 
-    /// Asks it to take `node`'s vote away in the shards that it leads.
-    pub(crate) fn unseat(&self, node: NodeId) {
-        self.life.unseat.set(Some(node));
-        self.life.unseated.notify_one();
+    /// Asks this node to remove the voter `node` from the shards that it leads.
+    pub(crate) fn remove_voter(&self, node: NodeId) {
+        self.control.voter_to_remove.set(Some(node));
+        self.control.removal_requested.notify_one();
     }
 
-    /// Replaces its disk by an empty one. Only while it is down.
+    /// Replaces the disk with an empty one. Call this only while the node is down.
     pub(crate) fn wipe(&self) {
         self.disk.wipe();
         self.store.wipe();

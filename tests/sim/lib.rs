@@ -1,13 +1,13 @@
-//! The simulator: production's nodes and clients on simulated networks, disks and clocks, from one seed.
+//! A deterministic simulator: runs the production nodes and clients on simulated networks, disks and clocks.
 //!
-//! A seed makes a [`Plan`]; a run ([`run`]) forms a cluster of three, disturbs it while clients use it, ends all faults, and
-//! checks that nothing that was promised was broken. The same seed does the same, byte for byte.
+//! A seed determines a [`Plan`]. [`run`] forms a three-node cluster, injects the plan's faults while clients use the
+//! cluster, ends all faults, and checks the invariants. The same seed always gives the same run, byte for byte.
 //!
-//! - `cluster`: nodes as simulated hosts; `Node::start` is called, never copied.
-//! - `faults`: what goes wrong, one file for each area.
-//! - `workload`: publishers, consumers, readers and an administrator, through the public client.
-//! - `oracle`: one file for each invariant.
-//! - `story`: what happens said step by step, for what a seed would have to be lucky to meet.
+//! - `cluster`: the nodes as simulated hosts. They call the real `Node::start`.
+//! - `faults`: fault injection, one file per area.
+//! - `workload`: publishers, consumers, readers and an administrator, all using the public client.
+//! - `oracle`: the invariant checks, one file per invariant.
+//! - `scenario`: scripted tests, for situations that random seeds are unlikely to produce.
 
 mod bugs;
 mod clock;
@@ -18,20 +18,20 @@ mod memory;
 mod net;
 mod oracle;
 mod plan;
-mod points;
 mod pool;
+mod probes;
 mod rng;
 mod run;
-mod story;
+mod scenario;
 mod trace;
 mod workload;
 mod world;
 
-pub use bugs::{BUGS, bug};
-pub use faults::Kind;
+pub use bugs::{BUGS, find_bug};
+pub use faults::FaultKind;
 pub use oracle::Violation;
 pub use plan::Plan;
-pub use points::{POINTS, missing};
 pub use pool::Pool;
-pub use run::{Report, Request, run};
-pub use story::{Doing, Story};
+pub use probes::{PROBES, missing_probes};
+pub use run::{Report, RunOptions, run};
+pub use scenario::{ClientTask, Scenario};

@@ -1,11 +1,11 @@
-//! The simulated network behind the seams `Listen` and `Connect`.
+//! Implements the `Listen` and `Connect` traits on turmoil's simulated network.
 
 use crate::trace;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use quorate_wire::{
-    AddressError, Bound, ChannelOptions, Connect, Connection, KnownAddresses, Listen, endpoint,
+    AddressError, ChannelOptions, Connect, Connection, KnownAddresses, Listen, Listener, endpoint,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::Channel;
 use turmoil::net::{TcpListener, TcpStream};
 
-/// turmoil's sockets, for one process. Every byte that is written enters the trace.
+/// The network access of one simulated process. Every byte written is added to the trace hash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SimNet(KnownAddresses);
 
@@ -32,7 +32,7 @@ impl Connect for SimNet {
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-            if ENDED.with_borrow(|ended| ended.contains(host)) {
+            if EXITED_HOSTS.with_borrow(|exited| exited.contains(host)) {
                 tokio::time::sleep(REFUSED_AFTER).await;
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
@@ -42,15 +42,16 @@ impl Connect for SimNet {
 }
 
 thread_local! {
-    /// Hosts whose machine runs and whose process has ended: they refuse connections, where turmoil's leave them unanswered.
-    static ENDED: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+    /// Hosts whose process has exited while the machine is still up. A real machine refuses connections in this state,
+    /// but turmoil leaves them unanswered.
+    static EXITED_HOSTS: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 thread_local! {
     static NAMES_RESOLVE: Cell<bool> = const { Cell::new(true) };
 }
 
-/// Whether the names of hosts resolve from now on, for all processes.
+/// Turns name resolution on or off for all processes.
 pub(crate) fn set_names_resolve(resolve: bool) {
     NAMES_RESOLVE.set(resolve);
 }
@@ -63,9 +64,9 @@ async fn resolve(address: String) -> io::Result<Vec<SocketAddr>> {
         tokio::time::sleep(UNRESOLVED_AFTER).await;
         return Err(io::Error::other(format!("{address} does not resolve")));
     }
-    let unusable = || io::Error::new(io::ErrorKind::InvalidInput, format!("{address} is no address"));
-    let (host, port) = address.rsplit_once(':').ok_or_else(unusable)?;
-    Ok(vec![SocketAddr::new(turmoil::lookup(host), port.parse().map_err(|_| unusable())?)])
+    let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("{address} is not a valid address"));
+    let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
+    Ok(vec![SocketAddr::new(turmoil::lookup(host), port.parse().map_err(|_| invalid())?)])
 }
 
 async fn connect(known: &KnownAddresses, address: &str) -> io::Result<TcpStream> {
@@ -74,35 +75,39 @@ async fn connect(known: &KnownAddresses, address: &str) -> io::Result<TcpStream>
 
 const REFUSED_AFTER: Duration = Duration::from_millis(2);
 
-/// Whether a host's process has ended while its machine runs on.
-pub(crate) fn set_ended(host: &str, ended: bool) {
-    ENDED.with_borrow_mut(|hosts| if ended { hosts.insert(host.to_owned()) } else { hosts.remove(host) });
+/// Records whether a host's process has exited while its machine is still up.
+pub(crate) fn set_exited(host: &str, exited: bool) {
+    EXITED_HOSTS
+        .with_borrow_mut(|hosts| if exited { hosts.insert(host.to_owned()) } else { hosts.remove(host) });
 }
 
-async fn dial(known: KnownAddresses, uri: http::Uri) -> io::Result<TokioIo<Traced>> {
+async fn dial(known: KnownAddresses, uri: http::Uri) -> io::Result<TokioIo<TracedStream>> {
     let no_address = || io::Error::new(io::ErrorKind::InvalidInput, format!("{uri} has no host and port"));
     let authority = uri.authority().ok_or_else(no_address)?;
-    Ok(TokioIo::new(Traced(connect(&known, authority.as_str()).await?)))
+    Ok(TokioIo::new(TracedStream(connect(&known, authority.as_str()).await?)))
 }
 
 impl Listen for SimNet {
-    fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Bound>> {
+    fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
             let listener = TcpListener::bind(address).await?;
             let address = listener.local_addr()?;
             let incoming = futures::stream::unfold(listener, |listener| async move {
-                let taken = listener.accept().await;
-                Some((taken.map(|(stream, remote)| Connection::new(Traced(stream), remote)), listener))
+                let accepted = listener.accept().await;
+                Some((
+                    accepted.map(|(stream, remote)| Connection::new(TracedStream(stream), remote)),
+                    listener,
+                ))
             });
-            Ok(Bound { address, incoming: incoming.boxed() })
+            Ok(Listener { address, incoming: incoming.boxed() })
         })
     }
 }
 
-/// A socket whose writes enter the trace.
-struct Traced(TcpStream);
+/// A socket that adds everything written to it to the trace hash.
+struct TracedStream(TcpStream);
 
-impl AsyncRead for Traced {
+impl AsyncRead for TracedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -112,7 +117,7 @@ impl AsyncRead for Traced {
     }
 }
 
-impl AsyncWrite for Traced {
+impl AsyncWrite for TracedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.0).poll_write(cx, bytes))?;
         trace::bytes(bytes.get(..written).unwrap_or_default());

@@ -1,7 +1,7 @@
-//! What a seed chooses before anything runs: how the cluster is set up, which faults there are and how often, who does
-//! what with it.
+//! The plan of a run: the cluster configuration, the faults and the workload, all chosen from the seed before the run
+//! starts.
 
-use crate::faults::{Burden, Kind};
+use crate::faults::{FaultKind, Shortage};
 use crate::rng::Rng;
 use quorate_node::{AdvertiseConfig, Config, ConsensusOptions, ListenConfig, StorageOptions};
 use quorate_types::NodeId;
@@ -9,93 +9,105 @@ use quorate_wire::ChannelOptions;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Three nodes, as users have them.
+/// Initial number of nodes, as in a typical deployment.
 pub(crate) const NODES: u64 = 3;
-/// Ports of every node.
+/// The client port of every node.
 pub(crate) const CLIENT_PORT: u16 = 7411;
 const PEER_PORT: u16 = 7421;
 
-/// A seed's choices.
+/// The configuration, faults and workload of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The seed.
+    /// The seed from which the plan was derived.
     pub seed: u64,
-    /// How long faults last, in simulated time.
-    pub chaos: Duration,
-    /// Faults begin only when the cluster has formed.
-    pub(crate) calm_start: bool,
-    /// Messages between hosts take up to so long.
+    /// Length of the fault phase, in simulated time.
+    pub fault_duration: Duration,
+    /// Faults start only after the cluster has formed.
+    pub(crate) form_before_faults: bool,
+    /// Maximum network latency outside of delay faults.
     pub(crate) latency_max: Duration,
-    /// The kinds of fault that this seed has, with the mean time between two of a kind.
-    pub(crate) faults: BTreeMap<Kind, Duration>,
-    /// What the leader alone is short of, after all other faults.
-    pub(crate) burden: Option<Burden>,
-    /// At the end a leader dies while no name resolves.
-    pub(crate) names_fail: bool,
-    /// Who uses the cluster.
-    pub(crate) load: Load,
+    /// The enabled kinds of fault, each with the mean time between two injections.
+    pub(crate) faults: BTreeMap<FaultKind, Duration>,
+    /// A shortage to inject on a shard's leader after all other faults have ended.
+    pub(crate) shortage: Option<Shortage>,
+    /// At the end of the run, kill a leader while name resolution is down.
+    pub(crate) dns_outage: bool,
+    /// The client workload.
+    pub(crate) workload: Workload,
     config: Config,
 }
 
-/// The workload's size.
+/// The size of the workload and the features that it uses.
 #[derive(Clone, Debug)]
-pub(crate) struct Load {
+pub(crate) struct Workload {
     pub(crate) topics: u64,
     pub(crate) subscriptions: u64,
     pub(crate) late_subscriptions: u64,
     pub(crate) publishers: u64,
-    /// Publishers with a name, that are opened again and again.
+    /// Number of named producers, each of which is reopened repeatedly.
     pub(crate) producers: u64,
+    /// Upper limit for the number of messages that a publisher has in flight.
     pub(crate) window: u64,
     pub(crate) publish_pause: Duration,
     pub(crate) consumers_max: u64,
     pub(crate) readers: u64,
+    /// Short-lived topics and subscriptions are created and deleted.
     pub(crate) churn: bool,
     pub(crate) payload_bytes_max: u64,
     pub(crate) purges: bool,
-    /// Whether subscriptions give messages up, and have a topic for them.
+    /// Subscriptions may limit attempts and have a dead-letter topic.
     pub(crate) dead_letters: bool,
-    /// Subscriptions may be exclusive or failover, and consumers have priorities.
-    pub(crate) kinds: bool,
-    /// Subscriptions may begin with everything that their topics keep.
-    pub(crate) starts: bool,
-    /// Messages have times and priorities: what is sent later may come first.
-    pub(crate) times: bool,
-    /// The first topic passes messages on to others.
-    pub(crate) onward: bool,
-    /// A subscription of the first topic asks for a header.
+    /// Subscriptions may be exclusive, failover or key-shared, and consumers have priorities.
+    pub(crate) subscription_kinds: bool,
+    /// Subscriptions may start at the earliest retained message.
+    pub(crate) earliest_starts: bool,
+    /// Messages have delays, TTLs and priorities, so they can be delivered out of order.
+    pub(crate) delays_and_priorities: bool,
+    /// The first topic forwards messages to other topics.
+    pub(crate) forwarding: bool,
+    /// A subscription of the first topic selects messages by header.
     pub(crate) headers: bool,
-    /// Subscriptions may be full.
-    pub(crate) limits: bool,
-    /// A topic is compacted by key, and read from its beginning.
-    pub(crate) registry: bool,
-    /// Somebody publishes without a session to go back to, and repeats.
-    pub(crate) repeats: bool,
-    /// Shards of a namespace beside `default`; 0: there is none.
+    /// Subscriptions may have backlog limits.
+    pub(crate) backlog_limits: bool,
+    /// One client writes to a compacted topic, and another reads it from the start.
+    pub(crate) compacted_topic: bool,
+    /// A client retries publishes in new sessions and relies on message IDs for deduplication.
+    pub(crate) message_id_retries: bool,
+    /// Number of shards of a second namespace, or 0 if there is only `default`.
     pub(crate) shards: u32,
 }
 
 impl Plan {
-    /// The choices of `seed`, with faults for at least `chaos`.
+    /// Derives the plan from `seed`. The fault phase lasts `chaos`.
     #[must_use]
-    pub fn of(seed: u64, chaos: Duration) -> Self {
-        let mut rng = Rng::of(seed, "plan");
-        let calm_start = rng.percent(80);
+    pub fn from_seed(seed: u64, fault_duration: Duration) -> Self {
+        let mut rng = Rng::new(seed, "plan");
+        let form_before_faults = rng.percent(80);
         let latency_max = rng.ms(2, 20);
-        let config = config(&mut rng);
-        let load = Load { shards: shards(seed), ..load(&mut rng) };
-        let (burden, names_fail) = (burden(seed), Rng::of(seed, "names").percent(25));
-        Self { seed, chaos, calm_start, latency_max, faults: swarm(seed), burden, names_fail, load, config }
+        let config = choose_config(&mut rng);
+        let workload = Workload { shards: choose_shards(seed), ..choose_workload(&mut rng) };
+        let (shortage, dns_outage) = (choose_shortage(seed), Rng::new(seed, "names").percent(25));
+        Self {
+            seed,
+            fault_duration,
+            form_before_faults,
+            latency_max,
+            faults: choose_faults(seed),
+            shortage,
+            dns_outage,
+            workload,
+            config,
+        }
     }
 
-    /// The same with these faults instead of its own, for scenarios; each happens on average so often.
+    /// Replaces the plan's faults. Each kind is given with the mean time between two injections.
     #[must_use]
-    pub fn with(self, faults: &[(Kind, Duration)]) -> Self {
-        Self { faults: faults.iter().copied().collect(), burden: None, calm_start: true, ..self }
+    pub fn with_faults(self, faults: &[(FaultKind, Duration)]) -> Self {
+        Self { faults: faults.iter().copied().collect(), shortage: None, form_before_faults: true, ..self }
     }
 
-    /// The same with a changed configuration.
-    pub(crate) fn configured(mut self, change: impl FnOnce(&mut Config)) -> Self {
+    /// Changes the configuration of the nodes.
+    pub(crate) fn with_config(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
         self
     }
@@ -108,7 +120,7 @@ impl Plan {
         self.config.session_timeout
     }
 
-    /// What node `node` is told.
+    /// The configuration of one node.
     pub(crate) fn config(&self, node: NodeId) -> Config {
         let host = |n: u64| format!("{}:{PEER_PORT}", host(NodeId::new(n)));
         Config {
@@ -118,8 +130,8 @@ impl Plan {
                 peer: (node.get() > NODES).then(|| host(node.get())),
             },
             join: node.get() > NODES,
-            disk_free_bytes_min: match self.burden {
-                Some(Burden::LowDisk) => crate::faults::DISK_FREE_BYTES_MIN,
+            disk_free_bytes_min: match self.shortage {
+                Some(Shortage::LowDisk) => crate::faults::DISK_FREE_BYTES_MIN,
                 _ => self.config.disk_free_bytes_min,
             },
             peers: (1..=NODES).map(|n| (NodeId::new(n), host(n))).collect(),
@@ -128,17 +140,17 @@ impl Plan {
     }
 }
 
-/// The name of a node's host.
+/// The host name of a node.
 pub(crate) fn host(node: NodeId) -> String {
     format!("n{node}")
 }
 
-/// Everything that takes minutes or gigabytes in production is small here: what happens once a day there happens every
-/// few seconds.
-fn config(rng: &mut Rng) -> Config {
+/// Chooses a node configuration. Sizes and intervals are far smaller than in production, so that events that happen
+/// once a day there happen every few seconds here.
+fn choose_config(rng: &mut Rng) -> Config {
     let heartbeat = rng.between(40, 100);
     let election = heartbeat * rng.between(3, 5);
-    let quick = ChannelOptions {
+    let short_timeouts = ChannelOptions {
         connect_timeout: Duration::from_millis(200),
         keep_alive_interval: Duration::from_millis(300),
         keep_alive_timeout: Duration::from_millis(300),
@@ -150,7 +162,7 @@ fn config(rng: &mut Rng) -> Config {
             peer: format!("0.0.0.0:{PEER_PORT}"),
             http: None,
         },
-        // Nobody else is on its network.
+        // The simulated network has no untrusted hosts.
         insecure: true,
         auto_create_topics: false,
         session_timeout: rng.ms(1_000, 3_000),
@@ -172,13 +184,13 @@ fn config(rng: &mut Rng) -> Config {
             request_timeout: Duration::from_millis(500),
             transfer_idle_timeout: Duration::from_secs(2),
             transfer_timeout: Duration::from_secs(20),
-            gather_entries_min: rng.between(4, 40),
-            channel: quick,
+            merge_entries_min: rng.between(4, 40),
+            channel: short_timeouts,
             ..ConsensusOptions::default()
         },
         storage: StorageOptions {
             segment_bytes: rng.between(16, 128) << 10,
-            window_bytes: rng.between(4, 256) << 10,
+            cache_bytes: rng.between(4, 256) << 10,
             write_bytes_max: 64 << 10,
             zero_ahead_bytes: 16 << 10,
             spare_segments: usize::try_from(rng.below(3)).unwrap_or(0),
@@ -188,8 +200,8 @@ fn config(rng: &mut Rng) -> Config {
     }
 }
 
-fn load(rng: &mut Rng) -> Load {
-    Load {
+fn choose_workload(rng: &mut Rng) -> Workload {
+    Workload {
         topics: rng.between(1, 3),
         subscriptions: rng.between(1, 4),
         late_subscriptions: rng.below(3),
@@ -202,40 +214,40 @@ fn load(rng: &mut Rng) -> Load {
         payload_bytes_max: rng.pick(&[64, 256, 2_048]).unwrap_or(64),
         purges: rng.percent(25),
         dead_letters: rng.percent(50),
-        kinds: rng.percent(50),
-        starts: rng.percent(50),
-        times: rng.percent(40),
+        subscription_kinds: rng.percent(50),
+        earliest_starts: rng.percent(50),
+        delays_and_priorities: rng.percent(40),
         producers: rng.below(3),
-        onward: rng.percent(50),
+        forwarding: rng.percent(50),
         headers: rng.percent(50),
-        limits: rng.percent(40),
-        repeats: rng.percent(50),
-        registry: rng.percent(50),
+        backlog_limits: rng.percent(40),
+        message_id_retries: rng.percent(50),
+        compacted_topic: rng.percent(50),
         shards: 0,
     }
 }
 
-/// Drawn by itself, so that seeds that have none do what they did before there were any.
-fn shards(seed: u64) -> u32 {
-    let mut rng = Rng::of(seed, "shards");
+/// Uses its own random stream, so that this choice does not shift the other choices of a seed.
+fn choose_shards(seed: u64) -> u32 {
+    let mut rng = Rng::new(seed, "shards");
     if rng.percent(30) { if rng.percent(50) { 2 } else { 3 } } else { 0 }
 }
 
-fn burden(seed: u64) -> Option<Burden> {
-    let mut rng = Rng::of(seed, "burden");
-    if rng.percent(20) { rng.pick(&[Burden::Memory, Burden::LowDisk, Burden::SlowDisk]) } else { None }
+fn choose_shortage(seed: u64) -> Option<Shortage> {
+    let mut rng = Rng::new(seed, "burden");
+    if rng.percent(20) { rng.pick(&[Shortage::Memory, Shortage::LowDisk, Shortage::SlowDisk]) } else { None }
 }
 
-/// Each seed leaves some faults out (swarm testing, Groce et al. 2012): what one fault hides from another shows where it is
-/// missing.
-fn swarm(seed: u64) -> BTreeMap<Kind, Duration> {
-    let mut rng = Rng::of(seed, "swarm");
+/// Chooses a random subset of the fault kinds (swarm testing, Groce et al. 2012). One fault can mask a bug that another
+/// would expose, so each seed leaves some out.
+fn choose_faults(seed: u64) -> BTreeMap<FaultKind, Duration> {
+    let mut rng = Rng::new(seed, "swarm");
     let share = rng.between(20, 70);
     let mut chosen = BTreeMap::new();
-    for kind in Kind::ALL {
-        let (within, every) = (rng.percent(share), rng.ms(700, 6_000));
-        if within {
-            chosen.insert(*kind, every);
+    for kind in FaultKind::ALL {
+        let (enabled, interval) = (rng.percent(share), rng.ms(700, 6_000));
+        if enabled {
+            chosen.insert(*kind, interval);
         }
     }
     chosen

@@ -1,87 +1,79 @@
-//! Many seeds, each in a process of its own.
+//! Runs many seeds in parallel, each in its own process.
 //!
-//! Task ids count up over a whole process, and tokio drops the tasks of a host that dies in their order: only a process
-//! that simulates once is like any other.
+//! Tokio's task IDs are global to a process, and tokio drops the tasks of a crashed host in an order that depends on
+//! their IDs. A run is therefore reproducible only if it is the first simulation in its process.
 
 use crate::run::Report;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::Duration;
 
-/// What to run.
+/// Runs seeds in child processes of the `sim` binary.
 #[derive(Clone, Debug)]
 pub struct Pool {
-    /// The `sim` binary.
+    /// Path of the `sim` binary.
     pub binary: PathBuf,
-    /// Processes at a time.
+    /// Number of parallel processes.
     pub jobs: usize,
-    /// A planted bug.
+    /// The planted bug to enable.
     pub bug: Option<&'static str>,
-    /// How long faults last, in simulated time.
-    pub chaos: Duration,
+    /// Length of the fault phase, in simulated time.
+    pub fault_duration: Duration,
 }
 
 impl Pool {
-    /// One process for each core.
+    /// Creates a pool with one process per core.
     #[must_use]
     pub fn new(binary: &Path) -> Self {
         let jobs = thread::available_parallelism().map_or(1, usize::from);
-        Self { binary: binary.to_owned(), jobs, bug: None, chaos: Duration::from_secs(10) }
+        Self { binary: binary.to_owned(), jobs, bug: None, fault_duration: Duration::from_secs(10) }
     }
 
-    /// Runs seeds until there are no more, or `take` has had enough of their reports and answers `false`.
-    pub fn run(
-        &self,
-        seeds: impl Iterator<Item = u64> + Send + 'static,
-        mut take: impl FnMut(Report) -> bool,
-    ) {
-        let seeds = Arc::new(Mutex::new(seeds));
-        // As many reports as processes may wait: nobody runs far ahead.
-        let (reports, reported) = mpsc::sync_channel(self.jobs);
-        let workers: Vec<_> = (0..self.jobs)
-            .map(|_| {
-                let (pool, seeds, reports) = (self.clone(), Arc::clone(&seeds), reports.clone());
-                thread::spawn(move || {
-                    loop {
-                        let next = seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
-                        let Some(seed) = next else { return };
-                        if reports.send(pool.one(seed)).is_err() {
-                            return;
-                        }
-                    }
-                })
-            })
-            .collect();
-        drop(reports);
-        while let Ok(report) = reported.recv() {
-            if !take(report) {
-                break;
+    /// Runs the seeds and passes each report to `on_report`. Stops early if `on_report` returns `false`.
+    ///
+    /// # Panics
+    /// If a worker thread panics, because its seed then has no report.
+    pub fn run(&self, seeds: impl Iterator<Item = u64> + Send, mut on_report: impl FnMut(Report) -> bool) {
+        let seeds = Mutex::new(seeds);
+        let next_seed = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+        thread::scope(|scope| {
+            // The channel is bounded so that the workers cannot run far ahead of the caller.
+            let (reports, reported) = mpsc::sync_channel(self.jobs);
+            for _ in 0..self.jobs {
+                let reports = reports.clone();
+                scope.spawn(move || {
+                    std::iter::from_fn(next_seed).all(|seed| reports.send(self.run_one(seed)).is_ok())
+                });
             }
-        }
-        drop(reported);
-        for worker in workers {
-            // A worker only panics when a report cannot be sent, and then nobody wants it.
-            drop(worker.join());
-        }
+            drop(reports);
+            // Dropping the receiver stops the workers.
+            reported.into_iter().all(&mut on_report);
+        });
     }
 
-    /// Runs one seed.
+    /// Runs one seed in a child process.
     #[must_use]
-    pub fn one(&self, seed: u64) -> Report {
+    pub fn run_one(&self, seed: u64) -> Report {
         let mut command = Command::new(&self.binary);
-        command.args(["--seed", &seed.to_string(), "--one", "--chaos", &self.chaos.as_secs().to_string()]);
+        command.args([
+            "--seed",
+            &seed.to_string(),
+            "--one",
+            "--chaos",
+            &self.fault_duration.as_secs().to_string(),
+        ]);
         if let Some(bug) = self.bug {
             command.args(["--bug", bug]);
         }
+        let failed = |detail: String| Report::failed(seed, self.fault_duration, &detail);
         match command.stdin(Stdio::null()).output() {
             Ok(output) => serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
-                let said = String::from_utf8_lossy(&output.stderr);
-                Report::failed(seed, &format!("the simulation ended with {}: {said}", output.status))
+                let stderr = String::from_utf8_lossy(&output.stderr);
+                failed(format!("the simulation exited with {}: {stderr}", output.status))
             }),
-            Err(error) => Report::failed(seed, &format!("the simulation does not start: {error}")),
+            Err(error) => failed(format!("cannot start the simulation: {error}")),
         }
     }
 }

@@ -1,36 +1,38 @@
-//! The seed's randomness. Each part of a simulation draws from a stream of its own, so that a change of one part leaves
-//! the draws of the others alone.
+//! Random numbers derived from the seed.
+//!
+//! Each part of a simulation has its own named stream, so that a change to one part does not affect the numbers that
+//! the others get. Changing the name of a stream changes the run of every seed.
 
-use crate::determinism::mix;
+use crate::determinism::split_mix64;
 use quorate_types::Entropy;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A stream of draws.
+/// A stream of pseudo-random numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// The stream called `name` of a seed.
-    pub(crate) fn of(seed: u64, name: &str) -> Self {
+    /// Creates the stream called `name` for a seed.
+    pub(crate) fn new(seed: u64, name: &str) -> Self {
         Self(xxhash_rust::xxh3::xxh3_64_with_seed(name.as_bytes(), seed))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        mix(&mut self.0)
+        split_mix64(&mut self.0)
     }
 
-    /// Below `bound`; 0 when `bound` is 0.
+    /// A number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
 
-    /// From `low` to `high`, both included.
+    /// A number in `low..=high`.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// True in `percent` of 100 draws.
+    /// True with a probability of `percent` percent.
     pub(crate) fn percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
@@ -39,19 +41,19 @@ impl Rng {
         Duration::from_millis(self.between(low, high))
     }
 
-    /// One of several.
+    /// A random element, or `None` if the slice is empty.
     pub(crate) fn pick<T: Copy>(&mut self, from: &[T]) -> Option<T> {
         let at = usize::try_from(self.below(from.len() as u64)).ok()?;
         from.get(at).copied()
     }
 
-    /// A place in a collection of `len`; 0 when it is empty.
+    /// An index below `len`, or 0 if `len` is 0.
     pub(crate) fn index(&mut self, len: usize) -> usize {
         usize::try_from(self.below(len as u64)).unwrap_or(0)
     }
 }
 
-/// The seed's randomness behind the seam.
+/// A seeded implementation of the [`Entropy`] trait, for nodes and clients.
 #[derive(Debug)]
 pub(crate) struct SeededEntropy(AtomicU64);
 
@@ -64,8 +66,8 @@ impl SeededEntropy {
 impl Entropy for SeededEntropy {
     fn next_u64(&self) -> u64 {
         let mut state = self.0.load(Ordering::Relaxed);
-        let drawn = mix(&mut state);
+        let value = split_mix64(&mut state);
         self.0.store(state, Ordering::Relaxed);
-        drawn
+        value
     }
 }

@@ -1,162 +1,183 @@
-//! One run of one seed: form, disturb, heal, drain, check.
+//! Runs one seed: forms the cluster, injects faults, ends them, waits until the cluster is idle, and checks the
+//! invariants.
 
 use crate::cluster::SimNode;
 use crate::determinism;
-use crate::faults::{self, Kind};
+use crate::faults::{self, FaultKind};
 use crate::net;
-use crate::oracle::{Violation, settled};
+use crate::oracle::{Violation, end_of_run};
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::trace;
 use crate::workload::Phase;
 use crate::world::World;
-use quorate_types::probe;
+use quorate_types::simulation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A cluster forms in this time, or never.
-const FORM_WITHIN: Duration = Duration::from_secs(30);
-/// After everything is healed the cluster has so long until it confirms and delivers again, and as long to drain.
-const RECOVER_WITHIN: Duration = Duration::from_secs(60);
-/// Once healed, publishing goes on for so long: what is confirmed then must get through like the rest.
-const PUBLISH_ON: Duration = Duration::from_secs(1);
-/// In this time a leader that died is replaced. Leases and timeouts of simulated nodes take a second at most.
-const FOLLOW_WITHIN: Duration = Duration::from_secs(10);
-/// When it is looked whether all has settled.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Time limit for forming the cluster.
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for each recovery step after the faults have ended, such as draining the subscriptions.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long publishing continues after the faults have ended. These messages must be delivered like all others.
+const PUBLISH_AFTER_FAULTS: Duration = Duration::from_secs(1);
+/// Time limit for replacing a killed leader. Simulated leases and election timeouts are at most one second.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a condition is checked while waiting for it.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How a run went.
+/// The result of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// The seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// The first invariant that did not hold.
+    /// Length of the fault phase, in simulated time. A replay needs the same length.
+    pub fault_duration: Duration,
+    /// The first invariant violation, if any.
     pub violation: Option<Violation>,
-    /// The hash over everything that happened.
-    pub trace: u64,
-    /// The newest lines of the trace.
-    pub last: Vec<String>,
+    /// The trace hash, which covers every event of the run.
+    pub trace_hash: u64,
+    /// The last lines of the trace.
+    pub last_lines: Vec<String>,
     /// How much simulated time passed.
     pub simulated: Duration,
-    /// Confirmed messages.
+    /// Number of confirmed messages.
     pub confirmed: usize,
-    /// Faults that were begun.
+    /// Number of injected faults.
     pub faults: u64,
-    /// How often each rare point was reached.
-    pub points: BTreeMap<String, u64>,
-    /// How often the planted bug was committed.
-    pub bug_committed: u64,
+    /// Number of hits of each probe.
+    pub probe_hits: BTreeMap<String, u64>,
+    /// How often the planted bug was triggered.
+    pub bug_hits: u64,
 }
 
 impl Report {
-    /// Of a run that came to no end of its own.
-    pub(crate) fn failed(seed: u64, what: &str) -> Self {
+    /// The report of a run that panicked or could not start.
+    pub(crate) fn failed(seed: u64, fault_duration: Duration, detail: &str) -> Self {
         Self {
             seed,
-            violation: Some(Violation::new("panic", what)),
-            trace: 0,
-            last: Vec::new(),
+            fault_duration,
+            violation: Some(Violation::new("panic", detail)),
+            trace_hash: 0,
+            last_lines: Vec::new(),
             simulated: Duration::ZERO,
             confirmed: 0,
             faults: 0,
-            points: BTreeMap::new(),
-            bug_committed: 0,
+            probe_hits: BTreeMap::new(),
+            bug_hits: 0,
         }
     }
 
-    /// What a person needs to know of a failure: what, when, and how to see it again.
+    /// Describes the result. For a failure, includes the violation, the last events and the command that replays the
+    /// seed.
     #[must_use]
     pub fn explain(&self, bug: Option<&str>) -> String {
-        let Some(violation) = &self.violation else { return format!("seed {}: nothing is wrong", self.seed) };
+        let Some(violation) = &self.violation else { return format!("seed {}: passed", self.seed) };
         let bug = bug.map(|bug| format!(" --bug {bug:?}")).unwrap_or_default();
-        let last: String = self.last.iter().map(|line| format!("    {line}\n")).collect();
+        let last_lines: String = self.last_lines.iter().map(|line| format!("    {line}\n")).collect();
         format!(
-            "seed {} broke {violation}\n  the last events:\n{last}  replay it: target/debug/sim --seed {}{bug}",
-            self.seed, self.seed
+            "seed {} violated {violation}\n  last events:\n{last_lines}  to replay: target/debug/sim --seed {} --chaos {}{bug}",
+            self.seed,
+            self.seed,
+            self.fault_duration.as_secs()
         )
     }
 }
 
-/// What a run is asked to do.
+/// The options of a run.
 #[derive(Clone, Debug)]
-pub struct Request {
-    /// What happens.
+pub struct RunOptions {
+    /// The configuration, faults and workload.
     pub plan: Plan,
-    /// A planted bug, by name.
+    /// Name of the planted bug to enable.
     pub bug: Option<&'static str>,
     /// Print every line of the trace.
     pub print: bool,
 }
 
-/// Runs a seed, on a thread of its own.
+/// Runs a simulation on a new thread and waits for its report.
 #[must_use]
-pub fn run(request: Request) -> Report {
-    let seed = request.plan.seed;
+pub fn run(options: RunOptions) -> Report {
+    let Plan { seed, fault_duration, .. } = options.plan;
     let thread = std::thread::Builder::new().name(format!("seed {seed}")).stack_size(8 << 20);
-    match thread.spawn(move || simulate(request)) {
+    match thread.spawn(move || simulate(options)) {
         Ok(running) => running.join().unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or(panic.downcast_ref::<&str>().copied());
-            Report::failed(seed, text.unwrap_or("the simulation panicked"))
+            Report::failed(seed, fault_duration, text.unwrap_or("the simulation panicked"))
         }),
-        Err(error) => Report::failed(seed, &format!("no thread could be started: {error}")),
+        Err(error) => Report::failed(seed, fault_duration, &format!("cannot start a thread: {error}")),
     }
 }
 
-fn simulate(request: Request) -> Report {
-    let Request { plan, bug, print } = request;
-    let seed = plan.seed;
-    determinism::begin(seed);
-    quorate_consensus::seed_thread(Rng::of(seed, "raft").next());
-    trace::begin(print);
-    probe::begin(bug);
+fn simulate(options: RunOptions) -> Report {
+    let RunOptions { plan, bug, print } = options;
+    let Plan { seed, fault_duration, .. } = plan;
+    determinism::enable(seed);
+    quorate_consensus::seed_thread(Rng::new(seed, "raft").next());
+    trace::start(print);
+    simulation::start(bug);
     let mut world = World::new(plan);
-    go(&mut world);
+    run_phases(&mut world);
     let mut oracle = world.shared.oracle.borrow_mut();
-    let confirmed = oracle.history.confirmed();
+    let confirmed = oracle.history.confirmed_count();
     let violation = oracle.take_violation();
     drop(oracle);
     let (simulated, faults) = (world.now(), world.faults);
-    let points = probe::points().into_iter().map(|(point, count)| (point.to_owned(), count)).collect();
-    let bug_committed = probe::committed();
+    let probe_hits =
+        simulation::probe_hits().into_iter().map(|(point, count)| (point.to_owned(), count)).collect();
+    let bug_hits = simulation::bug_hits();
     drop(world);
-    let (trace, last) = trace::end();
-    Report { seed, violation, trace, last, simulated, confirmed, faults, points, bug_committed }
+    let (trace_hash, last_lines) = trace::finish();
+    Report {
+        seed,
+        fault_duration,
+        violation,
+        trace_hash,
+        last_lines,
+        simulated,
+        confirmed,
+        faults,
+        probe_hits,
+        bug_hits,
+    }
 }
 
-fn go(world: &mut World<'_>) {
-    if world.plan.calm_start && !within(world, FORM_WITHIN, "the cluster does not form", formed) {
+fn run_phases(world: &mut World<'_>) {
+    if world.plan.form_before_faults
+        && !wait_for(world, FORMATION_TIMEOUT, "the cluster did not form", pending_formation)
+    {
         return;
     }
-    if !disturb(world) {
+    if !inject_faults(world) {
         return;
     }
-    trace::line(format_args!("all faults end"));
+    trace::line(format_args!("ending all faults"));
     faults::heal(world);
-    world.shared.enter(Phase::Recovering);
-    if !pass(world, PUBLISH_ON) {
+    world.shared.enter_phase(Phase::Recovering);
+    if !advance(world, PUBLISH_AFTER_FAULTS) {
         return;
     }
-    if !burden_leader(world) {
+    if !check_leader_shortage(world) {
         return;
     }
-    world.shared.enter(Phase::Draining);
-    if !within(world, RECOVER_WITHIN, "the cluster does not settle", quiet) {
+    world.shared.enter_phase(Phase::Draining);
+    if !wait_for(world, RECOVERY_TIMEOUT, "the cluster did not become idle", pending_work) {
         return;
     }
-    trace::line(format_args!("all has settled"));
-    settled::check(&world.cluster, &mut world.shared.oracle.borrow_mut());
-    if world.plan.names_fail {
-        lose_leader_without_names(world);
+    trace::line(format_args!("the cluster is idle"));
+    end_of_run::check(&world.cluster, &mut world.shared.oracle.borrow_mut());
+    if world.plan.dns_outage {
+        check_failover_without_dns(world);
     }
 }
 
-/// A leader that dies while no name resolves is replaced like any other. Checked at the end, when nothing else can be the reason that
-/// nobody leads.
-fn lose_leader_without_names(world: &mut World<'_>) {
+/// Checks that a leader that dies while name resolution is down is replaced. Runs last, so that no other fault can
+/// delay the election.
+fn check_failover_without_dns(world: &mut World<'_>) {
     let Some(leader) = world.shard_leader() else { return };
-    trace::line(format_args!("no name resolves, and {} dies", world.cluster.node(leader).host));
+    trace::line(format_args!("name resolution is down; killing {}", world.cluster.node(leader).host));
     // A storage failure that is still pending would restart a second node, which then has no remembered addresses.
     for node in &world.cluster.nodes {
         node.disk.fail_sync_after(u64::MAX);
@@ -164,22 +185,23 @@ fn lose_leader_without_names(world: &mut World<'_>) {
     }
     net::set_names_resolve(false);
     world.cluster.node(leader).kill(&mut world.sim);
-    within(world, FOLLOW_WITHIN, "a leader is not replaced while no name resolves", without_leader);
+    wait_for(world, FAILOVER_TIMEOUT, "no leader was elected without name resolution", leaderless_group);
 }
 
-fn without_leader(world: &World<'_>) -> Option<String> {
+fn leaderless_group(world: &World<'_>) -> Option<String> {
     let groups: Vec<_> = world.cluster.nodes.iter().flat_map(SimNode::groups).collect();
     let is_led = |id| groups.iter().any(|group| group.id() == id && group.leadership().borrow().me);
     let leaderless = groups.iter().find(|group| !is_led(group.id()))?;
     Some(format!("group {} has no leader", leaderless.id()))
 }
 
-/// Lets the leader of a shard alone be short of something, until another node leads. `false` when the run is over.
-fn burden_leader(world: &mut World<'_>) -> bool {
-    let Some(burden) = world.plan.burden else { return true };
-    // Nobody else can lead while a disk that was lost is replaced.
-    let broken = |world: &World<'_>| (!world.is_sound()).then(|| "a group lacks a voter".to_owned());
-    if !within(world, RECOVER_WITHIN, "the groups do not have all their voters again", broken) {
+/// Injects the plan's shortage on a shard's leader and waits until another node leads. Returns `false` after a
+/// violation.
+fn check_leader_shortage(world: &mut World<'_>) -> bool {
+    let Some(shortage) = world.plan.shortage else { return true };
+    // No other node can take over while a lost disk is being replaced.
+    let missing_voter = |world: &World<'_>| (!world.is_healthy()).then(|| "a group lacks a voter".to_owned());
+    if !wait_for(world, RECOVERY_TIMEOUT, "the groups did not regain all of their voters", missing_voter) {
         return false;
     }
     let Some(at) = world.shard_leader() else { return true };
@@ -187,40 +209,43 @@ fn burden_leader(world: &mut World<'_>) -> bool {
     for node in &world.cluster.nodes {
         node.clock.synchronize_with(&world.cluster.node(at).clock);
     }
-    faults::burden(world, at, burden, true);
-    let leads = move |world: &World<'_>| world.leads_shard(at).then(|| format!("{burden:?}"));
-    let relieved = within(world, RECOVER_WITHIN, "a leader that alone is short does not hand over", leads);
-    faults::burden(world, at, burden, false);
-    relieved
+    faults::set_shortage(world, at, shortage, true);
+    let leads = move |world: &World<'_>| world.leads_shard(at).then(|| format!("{shortage:?}"));
+    let handed_over =
+        wait_for(world, RECOVERY_TIMEOUT, "the leader with a shortage did not hand over", leads);
+    faults::set_shortage(world, at, shortage, false);
+    handed_over
 }
 
-/// Lets the plan's faults happen for its time. `false` when the run is over.
-fn disturb(world: &mut World<'_>) -> bool {
-    let mut rng = Rng::of(world.plan.seed, "faults");
-    let kinds: Vec<(Kind, Duration)> = world.plan.faults.iter().map(|(k, d)| (*k, *d)).collect();
-    let mut due: Vec<(Duration, Kind, Duration)> =
-        kinds.into_iter().map(|(kind, every)| (world.now() + soon(&mut rng, every), kind, every)).collect();
-    let end = world.now() + world.plan.chaos;
+/// Runs the fault phase. Returns `false` after a violation.
+fn inject_faults(world: &mut World<'_>) -> bool {
+    let mut rng = Rng::new(world.plan.seed, "faults");
+    let kinds: Vec<(FaultKind, Duration)> = world.plan.faults.iter().map(|(k, d)| (*k, *d)).collect();
+    let mut due: Vec<(Duration, FaultKind, Duration)> = kinds
+        .into_iter()
+        .map(|(kind, interval)| (world.now() + random_interval(&mut rng, interval), kind, interval))
+        .collect();
+    let end = world.now() + world.plan.fault_duration;
     while world.now() < end {
         if !world.step() {
             return false;
         }
-        for (at, kind, every) in &mut due {
+        for (at, kind, interval) in &mut due {
             if world.now() >= *at {
-                *at = world.now() + soon(&mut rng, *every);
-                faults::begin(world, *kind, &mut rng);
+                *at = world.now() + random_interval(&mut rng, *interval);
+                faults::inject(world, *kind, &mut rng);
             }
         }
     }
     true
 }
 
-fn soon(rng: &mut Rng, every: Duration) -> Duration {
-    let ms = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
+fn random_interval(rng: &mut Rng, interval: Duration) -> Duration {
+    let ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
     rng.ms(1, 2 * ms)
 }
 
-fn pass(world: &mut World<'_>, time: Duration) -> bool {
+fn advance(world: &mut World<'_>, time: Duration) -> bool {
     let end = world.now() + time;
     while world.now() < end {
         if !world.step() {
@@ -230,30 +255,31 @@ fn pass(world: &mut World<'_>, time: Duration) -> bool {
     true
 }
 
-/// Goes on until `done` says nothing any more; a violation of liveness when that takes too long.
-fn within(
+/// Advances the simulation until `pending` returns `None`, and records a liveness violation if that takes longer than
+/// `limit`. Returns `false` after any violation.
+fn wait_for(
     world: &mut World<'_>,
     limit: Duration,
-    what: &str,
-    done: impl Fn(&World<'_>) -> Option<String>,
+    detail: &str,
+    pending: impl Fn(&World<'_>) -> Option<String>,
 ) -> bool {
     let deadline = world.now() + limit;
     loop {
-        if !pass(world, LOOK_EVERY) {
+        if !advance(world, POLL_INTERVAL) {
             return false;
         }
-        let Some(why) = done(world) else { return true };
+        let Some(why) = pending(world) else { return true };
         if world.now() >= deadline {
-            describe(world);
-            let violation = Violation::new("liveness", format!("{what} within {limit:?}: {why}"));
-            world.shared.oracle.borrow_mut().found(violation);
+            trace_replicas(world);
+            let violation = Violation::new("liveness", format!("{detail} within {limit:?}: {why}"));
+            world.shared.oracle.borrow_mut().report(violation);
             return false;
         }
     }
 }
 
-/// How every replica is, for whoever wants to know what does not go on.
-fn describe(world: &World<'_>) {
+/// Writes the status of every replica to the trace, to help diagnose a liveness violation.
+fn trace_replicas(world: &World<'_>) {
     for node in &world.cluster.nodes {
         for group in node.groups() {
             let status = group.status();
@@ -274,13 +300,14 @@ fn describe(world: &World<'_>) {
     }
 }
 
-fn formed(world: &World<'_>) -> Option<String> {
+fn pending_formation(world: &World<'_>) -> Option<String> {
     let nodes = world.cluster.nodes.iter();
-    let waiting = nodes.filter_map(|node| node.unready().map(|why| format!("{}: {why}", node.host))).next();
-    let subscribed = world.shared.subscriptions.borrow().len() as u64 >= world.plan.load.subscriptions;
-    waiting.or_else(|| (!subscribed).then(|| "the subscriptions are not there yet".to_owned()))
+    let waiting =
+        nodes.filter_map(|node| node.unready_reason().map(|why| format!("{}: {why}", node.host))).next();
+    let subscribed = world.shared.subscriptions.borrow().len() as u64 >= world.plan.workload.subscriptions;
+    waiting.or_else(|| (!subscribed).then(|| "the subscriptions do not exist yet".to_owned()))
 }
 
-fn quiet(world: &World<'_>) -> Option<String> {
-    settled::unsettled(&world.cluster, &world.shared.oracle.borrow())
+fn pending_work(world: &World<'_>) -> Option<String> {
+    end_of_run::pending_work(&world.cluster, &world.shared.oracle.borrow())
 }

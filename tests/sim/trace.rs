@@ -1,22 +1,22 @@
-//! What happened, as one hash and as lines for people.
+//! The trace of a run: readable event lines, and a hash for checking determinism.
 //!
-//! The hash runs over simulated time, every byte on every connection, every fact that a replica told and every step
-//! of workload and faults: two runs with the same hash did the same.
+//! The hash covers simulated time, every byte on every connection, the Raft facts that replicas report, and the steps
+//! of the workload and the faults. Two runs with the same hash behaved identically.
 
 use crate::determinism;
-use quorate_types::probe::Fact;
+use quorate_types::simulation::Fact;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use xxhash_rust::xxh3::Xxh3Default;
 
-/// Lines kept for a failure's report.
-const LINES_KEPT: usize = 60;
+/// Number of lines retained for a failure report.
+const RETAINED_LINES: usize = 60;
 
 struct Trace {
     hash: Xxh3Default,
     last: VecDeque<String>,
-    /// Print each line at once.
+    /// Print each line immediately.
     print: bool,
 }
 
@@ -24,12 +24,12 @@ thread_local! {
     static TRACE: RefCell<Option<Trace>> = const { RefCell::new(None) };
 }
 
-/// Begins the trace of a simulation on this thread; with `print` every line goes to standard output.
-pub(crate) fn begin(print: bool) {
+/// Starts the trace of a simulation on this thread. With `print`, every line is also written to standard output.
+pub(crate) fn start(print: bool) {
     TRACE.set(Some(Trace { hash: Xxh3Default::new(), last: VecDeque::new(), print }));
 }
 
-/// Bytes that were written to a connection.
+/// Adds bytes and the current time to the hash.
 pub(crate) fn bytes(bytes: &[u8]) {
     TRACE.with_borrow_mut(|trace| {
         if let Some(trace) = trace {
@@ -39,12 +39,12 @@ pub(crate) fn bytes(bytes: &[u8]) {
     });
 }
 
-/// Something without a line of its own, such as a fact.
+/// Adds a number to the hash, for events that have no line.
 pub(crate) fn number(number: u64) {
     bytes(&number.to_le_bytes());
 }
 
-/// Something that a replica told.
+/// Traces a fact that a node reported.
 pub(crate) fn fact(fact: &Fact) {
     match *fact {
         Fact::Appended { voter, group, id, digest } => {
@@ -55,11 +55,11 @@ pub(crate) fn fact(fact: &Fact) {
             [2, voter.node.get(), group.get(), id.index, state].into_iter().for_each(number);
             detail(format_args!("{voter} applies {id} of group {group}"));
         }
-        // They follow from what was applied.
-        Fact::Leased { .. } | Fact::GaveWay { .. } | Fact::Heard { .. } => {}
-        Fact::Expires { by, node } => line(format_args!("node {by} takes node {node} for dead")),
+        // These facts follow from the applied entries and the network traffic, which are already hashed.
+        Fact::Leased { .. } | Fact::Evicted { .. } | Fact::HeartbeatReceived { .. } => {}
+        Fact::NodeExpiring { by, node } => line(format_args!("node {by} expires node {node}")),
         Fact::Truncated { voter, group, last } => {
-            line(format_args!("{voter} cuts the log of group {group} after {last:?}"));
+            line(format_args!("{voter} truncates the log of group {group} after {last:?}"));
         }
         Fact::Installed { voter, group, last, .. } => {
             line(format_args!("{voter} installs a snapshot of group {group} up to {last}"));
@@ -70,41 +70,41 @@ pub(crate) fn fact(fact: &Fact) {
         Fact::Voted { voter, group, term, candidate } => {
             line(format_args!("{voter} votes for {candidate} in term {term} of group {group}"));
         }
-        Fact::Leads { voter, group, term } => {
+        Fact::Leading { voter, group, term } => {
             line(format_args!("{voter} leads group {group} in term {term}"));
         }
     }
 }
 
-/// Something that happened.
-pub(crate) fn line(what: fmt::Arguments<'_>) {
+/// Records an event line: hashes it and retains it for the failure report.
+pub(crate) fn line(text: fmt::Arguments<'_>) {
     TRACE.with_borrow_mut(|trace| {
         let Some(trace) = trace else { return };
         let at = determinism::elapsed();
-        let line = format!("{:>4}.{:03} {what}", at.as_secs(), at.subsec_millis());
+        let line = format!("{:>4}.{:03} {text}", at.as_secs(), at.subsec_millis());
         trace.hash.update(line.as_bytes());
         if trace.print {
             println!("{line}");
         }
-        if trace.last.len() == LINES_KEPT {
+        if trace.last.len() == RETAINED_LINES {
             trace.last.pop_front();
         }
         trace.last.push_back(line);
     });
 }
 
-/// Something that only a reader of the whole trace wants to know: not hashed, printed only.
-pub(crate) fn detail(what: fmt::Arguments<'_>) {
+/// Prints a verbose event if the trace is being printed. The line is not hashed or retained.
+pub(crate) fn detail(text: fmt::Arguments<'_>) {
     TRACE.with_borrow(|trace| {
         if trace.as_ref().is_some_and(|trace| trace.print) {
             let at = determinism::elapsed();
-            println!("{:>4}.{:03} · {what}", at.as_secs(), at.subsec_millis());
+            println!("{:>4}.{:03} · {text}", at.as_secs(), at.subsec_millis());
         }
     });
 }
 
-/// Ends the trace: its hash and its last lines.
-pub(crate) fn end() -> (u64, Vec<String>) {
+/// Ends the trace and returns its hash and its last lines.
+pub(crate) fn finish() -> (u64, Vec<String>) {
     let trace = TRACE.take();
     trace.map_or((0, Vec::new()), |trace| (trace.hash.digest(), trace.last.into()))
 }

@@ -1,6 +1,12 @@
-//! Everything that a run has, and its clock.
+//! The state of a simulation (hosts, network, active faults) and the loop that advances simulated time.
+//!
+//! Quorate only guarantees to survive the loss of data on a minority of nodes, so faults are limited to one node:
+//!
+//! - A node is *impaired* from the time that it loses data or its vote until it is a voter of every group again.
+//! - A node is *corrupted* once bytes on its disk have been damaged. The damage can stay undetected for any time, so no
+//!   other node is impaired for the rest of the run.
 
-use crate::cluster::{Cluster, Process, SimNode};
+use crate::cluster::{Cluster, ProcessState, SimNode};
 use crate::determinism;
 use crate::faults::{self, Links, Undo};
 use crate::plan::{NODES, Plan};
@@ -13,57 +19,57 @@ use std::rc::Rc;
 use std::time::Duration;
 use turmoil::{Builder, Sim};
 
-/// How far simulated time moves at a time.
+/// The step by which simulated time advances.
 pub(crate) const TICK: Duration = Duration::from_millis(2);
-/// How often replicas are asked how they are.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A change of members that was asked for may be committed by a later leader, when whoever asked is gone: until then nobody
-/// else's disk or vote is touched.
-const IMPAIRED_FOR: Duration = Duration::from_secs(3);
-/// No run takes longer, in simulated time.
-const LONGEST: Duration = Duration::from_secs(600);
+/// How often the state of every replica is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Minimum time for which a node counts as impaired. A later leader can still commit a membership change after the node
+/// that requested it has died.
+const IMPAIRED_MIN: Duration = Duration::from_secs(3);
+/// Maximum length of a run, in simulated time.
+const DURATION_MAX: Duration = Duration::from_secs(600);
 
-/// A run.
+/// The state of one simulation. Nodes are identified by their index in the cluster.
 pub(crate) struct World<'a> {
     pub(crate) plan: Plan,
     pub(crate) sim: Sim<'a>,
     pub(crate) cluster: Cluster,
     pub(crate) shared: Rc<Shared>,
     pub(crate) links: Links,
-    /// What ends the faults that last, by time.
+    /// The actions that end active faults, by due time and sequence number.
     pub(crate) undos: BTreeMap<(Duration, u64), Undo>,
-    /// Nodes whose power goes in the middle of a write.
-    pub(crate) torn: Vec<usize>,
-    /// How many faults there were.
+    /// Nodes that are about to lose power in the middle of a write.
+    pub(crate) torn_writes: Vec<usize>,
+    /// Number of faults injected so far.
     pub(crate) faults: u64,
-    /// The node whose disk lost something and that is not a voter again yet.
+    /// The node that has lost data or its vote and is not a voter again yet.
     impaired: Option<usize>,
-    /// Not before this time can it be whole again.
+    /// The earliest time at which the impaired node counts as recovered.
     impaired_until: Duration,
-    /// The node of which some bytes are wrong, noticed or not: no other one's are, for the rest of the run.
-    frail: Option<usize>,
-    /// More than one node has known the cluster: until then it may begin anew, as another one.
-    founded: bool,
+    /// The only node whose disk may be corrupted in this run.
+    corrupted: Option<usize>,
+    /// More than one node has joined the cluster. Before that, losing a disk could create a different cluster.
+    formed: bool,
     now: Duration,
-    looked: Duration,
-    undone: u64,
-    restarts: Rng,
+    last_check: Duration,
+    undos_scheduled: u64,
+    restart_rng: Rng,
 }
 
 impl World<'_> {
-    /// Hosts for the nodes and the clients of `plan`. To be called once on a thread of its own.
+    /// Creates the hosts for the nodes and clients of `plan`. Call this only once per thread.
     pub(crate) fn new(plan: Plan) -> Self {
         let mut world = Self::without_clients(plan);
         workload::register(&mut world.sim, &world.shared);
         world
     }
 
-    /// Hosts for the nodes only.
+    /// Creates the hosts for the nodes, without a workload.
     pub(crate) fn without_clients(plan: Plan) -> Self {
         let mut builder = Builder::new();
         builder
-            .rng_seed(Rng::of(plan.seed, "network").next())
-            .simulation_duration(LONGEST)
+            .rng_seed(Rng::new(plan.seed, "network").next())
+            .simulation_duration(DURATION_MAX)
             .tick_duration(TICK)
             .min_message_latency(Duration::from_millis(1))
             .max_message_latency(plan.latency_max)
@@ -74,7 +80,7 @@ impl World<'_> {
         let shared = Shared::new(&plan);
         shared.oracle.borrow_mut().expiry.session_timeout = plan.session_timeout();
         cluster.register(&mut sim, &plan);
-        let restarts = Rng::of(plan.seed, "restarts");
+        let restart_rng = Rng::new(plan.seed, "restarts");
         Self {
             plan,
             sim,
@@ -82,34 +88,34 @@ impl World<'_> {
             shared,
             links: Links::default(),
             undos: BTreeMap::new(),
-            torn: Vec::new(),
+            torn_writes: Vec::new(),
             faults: 0,
             impaired: None,
             impaired_until: Duration::ZERO,
-            frail: None,
-            founded: false,
+            corrupted: None,
+            formed: false,
             now: Duration::ZERO,
-            looked: Duration::ZERO,
-            undone: 0,
-            restarts,
+            last_check: Duration::ZERO,
+            undos_scheduled: 0,
+            restart_rng,
         }
     }
 
-    /// Simulated time.
+    /// Simulated time since the start.
     pub(crate) fn now(&self) -> Duration {
         self.now
     }
 
-    /// Names of all hosts.
-    pub(crate) fn everybody(&self) -> Vec<String> {
+    /// Host names of all nodes and clients.
+    pub(crate) fn all_hosts(&self) -> Vec<String> {
         let clients = HOSTS.iter().map(|host| (*host).to_owned());
         self.cluster.hosts().into_iter().chain(clients).collect()
     }
 
-    /// Nodes that run.
-    pub(crate) fn up(&self) -> Vec<usize> {
+    /// Indexes of the running nodes.
+    pub(crate) fn running_nodes(&self) -> Vec<usize> {
         let nodes = self.cluster.nodes.iter().enumerate();
-        nodes.filter(|(_, node)| node.process() == Process::Up).map(|(at, _)| at).collect()
+        nodes.filter(|(_, node)| node.process() == ProcessState::Up).map(|(at, _)| at).collect()
     }
 
     /// The first node that leads a group.
@@ -127,128 +133,134 @@ impl World<'_> {
     }
 
     /// Whether a node leads a shard.
-    pub(crate) fn leads_shard(&self, at: usize) -> bool {
-        leads(self.cluster.node(at), |group| group != GroupId::SYSTEM)
+    pub(crate) fn leads_shard(&self, node_index: usize) -> bool {
+        leads(self.cluster.node(node_index), |group| group != GroupId::SYSTEM)
     }
 
-    /// Does something later.
+    /// Schedules the end of a fault.
     pub(crate) fn undo_after(&mut self, after: Duration, undo: Undo) {
-        self.undone += 1;
-        self.undos.insert((self.now + after, self.undone), undo);
+        self.undos_scheduled += 1;
+        self.undos.insert((self.now + after, self.undos_scheduled), undo);
     }
 
-    /// Says that a node's disk is about to lose something; `None` when another one's has and is not whole again.
-    pub(crate) fn impair(&mut self, at: usize) -> Option<()> {
-        if !self.founded || self.impaired.is_some() || self.frail.is_some_and(|frail| frail != at) {
+    /// Marks a node as impaired before a fault takes its data or its vote. Returns `None` if the fault must not be
+    /// injected: the cluster has not formed, a node is still impaired, or another node is corrupted.
+    pub(crate) fn try_impair(&mut self, node_index: usize) -> Option<()> {
+        if !self.formed
+            || self.impaired.is_some()
+            || self.corrupted.is_some_and(|corrupted| corrupted != node_index)
+        {
             return None;
         }
-        self.impaired = Some(at);
-        self.impaired_until = self.now + IMPAIRED_FOR;
+        self.impaired = Some(node_index);
+        self.impaired_until = self.now + IMPAIRED_MIN;
         Some(())
     }
 
-    pub(crate) fn frail(&self) -> Option<usize> {
-        self.frail
+    pub(crate) fn corrupted(&self) -> Option<usize> {
+        self.corrupted
     }
 
-    /// Says that bytes of a node are wrong, and that nobody knows when that shows.
-    pub(crate) fn corrupt(&mut self, at: usize) {
-        self.frail = Some(at);
+    /// Records that bytes on a node's disk are damaged.
+    pub(crate) fn mark_corrupted(&mut self, node_index: usize) {
+        self.corrupted = Some(node_index);
     }
 
     /// Whether all groups have all their voters, and no disk is being replaced.
-    pub(crate) fn is_sound(&self) -> bool {
-        self.impaired.is_none() && self.is_complete()
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.impaired.is_none() && self.has_all_voters()
     }
 
-    /// Moves on by one tick. `false` when the run cannot go on.
+    /// Advances the simulation by one tick. Returns `false` after a violation.
     pub(crate) fn step(&mut self) -> bool {
         determinism::set_elapsed(self.now);
         if let Err(error) = self.sim.step() {
-            let what = format!("the simulation cannot go on: {error}");
-            let violation = crate::oracle::Violation::new("panic", what);
-            self.shared.oracle.borrow_mut().found(violation);
+            let detail = format!("the simulation failed: {error}");
+            let violation = crate::oracle::Violation::new("panic", detail);
+            self.shared.oracle.borrow_mut().report(violation);
             return false;
         }
         self.now += TICK;
         determinism::set_elapsed(self.now);
-        self.hear();
-        self.tend();
-        while let Some(((at, number), undo)) = self.undos.first_key_value().map(|(k, u)| (*k, u.clone())) {
-            if at > self.now {
+        self.run_checks();
+        self.supervise();
+        while let Some(((due, number), undo)) = self.undos.first_key_value().map(|(k, u)| (*k, u.clone())) {
+            if due > self.now {
                 break;
             }
-            self.undos.remove(&(at, number));
+            self.undos.remove(&(due, number));
             faults::undo(self, &undo);
         }
         self.shared.oracle.borrow().violation().is_none()
     }
 
-    /// Takes what the replicas told, and asks them now and then.
-    fn hear(&mut self) {
+    /// Passes the reported facts to the oracle, and periodically checks the state of every replica.
+    fn run_checks(&mut self) {
         let mut oracle = self.shared.oracle.borrow_mut();
-        oracle.hear();
-        if self.now < self.looked + LOOK_EVERY {
+        oracle.check_new_facts();
+        if self.now < self.last_check + CHECK_INTERVAL {
             return;
         }
 
-        self.looked = self.now;
-        self.founded |= self.cluster.nodes.iter().filter(|node| !node.groups().is_empty()).count() > 1;
+        self.last_check = self.now;
+        self.formed |= self.cluster.nodes.iter().filter(|node| !node.groups().is_empty()).count() > 1;
         for node in &self.cluster.nodes {
             for group in node.groups() {
-                oracle.status(&node.host, &group);
+                oracle.check_replica(&node.host, &group);
             }
         }
     }
 
-    /// What a supervisor does: starts again what ended, and says so when it should not have.
-    fn tend(&mut self) {
-        for at in 0..self.cluster.nodes.len() {
-            let node = self.cluster.node(at);
-            let torn = node.disk.is_cut() && self.torn.contains(&at);
-            if torn || node.process() == Process::Ended {
-                self.ended(at, torn);
+    /// Acts as a process supervisor: restarts nodes that have exited, and reports unexpected failures as violations.
+    /// Also detects that the impaired node has recovered.
+    fn supervise(&mut self) {
+        for node_index in 0..self.cluster.nodes.len() {
+            let node = self.cluster.node(node_index);
+            let torn = node.disk.is_cut() && self.torn_writes.contains(&node_index);
+            if torn || node.process() == ProcessState::Exited {
+                self.handle_exit(node_index, torn);
             }
         }
-        if let Some(at) = self.impaired
-            && self.is_whole(at)
+        if let Some(node_index) = self.impaired
+            && self.has_recovered(node_index)
         {
-            trace::line(format_args!("{} is whole", self.cluster.node(at).host));
+            trace::line(format_args!("{} has recovered", self.cluster.node(node_index).host));
             self.impaired = None;
         }
     }
 
-    fn ended(&mut self, at: usize, torn: bool) {
-        let node = self.cluster.node(at);
+    fn handle_exit(&mut self, node_index: usize, torn: bool) {
+        let node = self.cluster.node(node_index);
         let failure = node.take_failure();
         if torn {
-            self.torn.retain(|other| *other != at);
+            self.torn_writes.retain(|other| *other != node_index);
             node.cut_power(&mut self.sim);
-            trace::line(format_args!("{} lost its power in the middle of a write", node.host));
+            trace::line(format_args!("{} lost power in the middle of a write", node.host));
         } else {
             node.kill(&mut self.sim);
-            let why = failure.as_deref().unwrap_or("it was asked to");
-            trace::line(format_args!("{} ended: {why}", node.host));
+            let why = failure.as_deref().unwrap_or("shutdown was requested");
+            trace::line(format_args!("{} exited: {why}", node.host));
         }
         if let Some(failure) = failure
-            && !node.provoked.get()
-            && !node.full.get()
+            && !node.may_fail.get()
+            && !node.disk_full.get()
             && !node.retired.get()
-            && self.frail != Some(at)
+            && self.corrupted != Some(node_index)
         {
-            let what = format!("{} ended without a reason: {failure}", node.host);
-            let violation = crate::oracle::Violation::new("fail_stop", what);
-            self.shared.oracle.borrow_mut().found(violation);
+            let detail = format!("{} failed although no fault hit its storage: {failure}", node.host);
+            let violation = crate::oracle::Violation::new("fail_stop", detail);
+            self.shared.oracle.borrow_mut().report(violation);
         }
-        if self.cluster.node(at).retired.get() {
+        if self.cluster.node(node_index).retired.get() {
             return;
         }
-        let away = self.restarts.ms(20, 400);
-        self.undo_after(away, Undo::Start(at));
+        let downtime = self.restart_rng.ms(20, 400);
+        self.undo_after(downtime, Undo::Start(node_index));
     }
 
-    /// Whether, as far as the leaders know, all groups have all their voters. A node that was removed is not told so.
-    fn is_complete(&self) -> bool {
+    /// Whether every group has a leader and all of its voters. Only leaders are asked, because a removed voter is not
+    /// notified.
+    fn has_all_voters(&self) -> bool {
         let groups: Vec<_> = self.cluster.nodes.iter().flat_map(SimNode::groups).collect();
         let led: BTreeSet<GroupId> = groups
             .iter()
@@ -263,12 +275,15 @@ impl World<'_> {
         groups.iter().all(|group| led.contains(&group.id()))
     }
 
-    /// Whether a node votes in every group, under the incarnation that its disk has now.
-    fn is_whole(&self, at: usize) -> bool {
-        let node = self.cluster.node(at);
-        let changing = self.cluster.nodes.iter().any(SimNode::is_changing);
+    /// Whether a node is a voter of every group again, under the current incarnation of its disk.
+    fn has_recovered(&self, node_index: usize) -> bool {
+        let node = self.cluster.node(node_index);
+        let changing = self.cluster.nodes.iter().any(SimNode::is_changing_members);
         let settled = self.now >= self.impaired_until && !changing;
-        settled && node.process() == Process::Up && node.unready().is_none() && self.is_complete()
+        settled
+            && node.process() == ProcessState::Up
+            && node.unready_reason().is_none()
+            && self.has_all_voters()
     }
 }
 

@@ -1,37 +1,41 @@
-//! What code may not do. Clippy sees types and guards the same borders for people at their editors; these rules see
-//! names, also inside macros, and cannot be silenced by an attribute.
+//! Rules against banned constructs: panics, printing in libraries, nondeterminism in the state machine, and unbiased
+//! `select!`.
+//!
+//! Clippy enforces the same bans by type and reports them in the editor. These rules match names, also inside macros,
+//! and an attribute cannot silence them.
 
 use crate::source::{Scope, Source, Violation};
 use proc_macro2::{TokenStream, TokenTree};
 use syn::visit::{self, Visit};
 use syn::{Attribute, ExprMethodCall, Macro};
 
-/// Calls that panic because their author did not want to handle a case.
+/// Methods that panic instead of handling a case.
 const PANICKING_METHODS: &[&str] = &["unwrap", "expect", "unwrap_err", "expect_err"];
 
-/// Macros that do. `unreachable!` and `assert!` state an invariant and stay.
+/// Macros that are banned outside tests. `unreachable!` and `assert!` are allowed, because they state invariants.
 const PANICKING_MACROS: &[&str] = &["panic", "todo", "unimplemented", "dbg"];
 
-/// A client must not be able to take a node down, and a node that stops does it on purpose, with a reason.
-pub fn no_chosen_panics(source: &Source) -> Vec<Violation> {
-    let mut finder = Panics { source, found: Vec::new() };
+/// Reports explicit panics outside tests. A client must not be able to crash a node, and a node must stop only
+/// deliberately, with an error.
+pub fn no_explicit_panics(source: &Source) -> Vec<Violation> {
+    let mut finder = PanicFinder { source, found: Vec::new() };
     for item in &source.shipped {
         finder.visit_item(item);
     }
     finder.found
 }
 
-struct Panics<'a> {
+struct PanicFinder<'a> {
     source: &'a Source,
     found: Vec<Violation>,
 }
 
-impl Panics<'_> {
-    fn found(&mut self, line: usize, what: &str) {
+impl PanicFinder<'_> {
+    fn report(&mut self, line: usize, what: &str) {
         self.found.push(self.source.violation(line, format!("{what} outside tests: return an error")));
     }
 
-    /// Macros' arguments are not parsed by syn: `.unwrap(` and `panic!` are looked for in the tokens.
+    /// Searches tokens for `.unwrap`, `panic!` and the like, because syn does not parse macro arguments.
     fn scan(&mut self, tokens: TokenStream) {
         let tokens: Vec<TokenTree> = tokens.into_iter().collect();
         for pair in tokens.windows(2) {
@@ -39,13 +43,13 @@ impl Panics<'_> {
                 [TokenTree::Punct(dot), TokenTree::Ident(name)] if dot.as_char() == '.' => {
                     let name = name.to_string();
                     if PANICKING_METHODS.contains(&name.as_str()) {
-                        self.found(pair[1].span().start().line, &format!(".{name}()"));
+                        self.report(pair[1].span().start().line, &format!(".{name}()"));
                     }
                 }
                 [TokenTree::Ident(name), TokenTree::Punct(bang)] if bang.as_char() == '!' => {
                     let name = name.to_string();
                     if PANICKING_MACROS.contains(&name.as_str()) {
-                        self.found(pair[0].span().start().line, &format!("{name}!"));
+                        self.report(pair[0].span().start().line, &format!("{name}!"));
                     }
                 }
                 _ => {}
@@ -59,11 +63,11 @@ impl Panics<'_> {
     }
 }
 
-impl<'ast> Visit<'ast> for Panics<'_> {
+impl<'ast> Visit<'ast> for PanicFinder<'_> {
     fn visit_expr_method_call(&mut self, call: &'ast ExprMethodCall) {
         let name = call.method.to_string();
         if PANICKING_METHODS.contains(&name.as_str()) {
-            self.found(call.method.span().start().line, &format!(".{name}()"));
+            self.report(call.method.span().start().line, &format!(".{name}()"));
         }
         visit::visit_expr_method_call(self, call);
     }
@@ -72,20 +76,20 @@ impl<'ast> Visit<'ast> for Panics<'_> {
         if let Some(name) = call.path.segments.last().map(|s| &s.ident)
             && PANICKING_MACROS.iter().any(|m| name == m)
         {
-            self.found(name.span().start().line, &format!("{name}!"));
+            self.report(name.span().start().line, &format!("{name}!"));
         }
         self.scan(call.tokens.clone());
         visit::visit_macro(self, call);
     }
 
     fn visit_attribute(&mut self, attribute: &'ast Attribute) {
-        let lifted = ["unwrap_used", "expect_used", "todo", "unimplemented", "dbg_macro"];
+        let required_lints = ["unwrap_used", "expect_used", "todo", "unimplemented", "dbg_macro"];
         if let syn::Meta::List(list) = &attribute.meta
             && (list.path.is_ident("allow") || list.path.is_ident("expect"))
         {
             let text = list.tokens.to_string().replace(' ', "");
-            for lint in lifted.iter().filter(|lint| text.contains(&format!("clippy::{lint}"))) {
-                self.found(
+            for lint in required_lints.iter().filter(|lint| text.contains(&format!("clippy::{lint}"))) {
+                self.report(
                     list.path.segments[0].ident.span().start().line,
                     &format!("allow(clippy::{lint})"),
                 );
@@ -94,23 +98,23 @@ impl<'ast> Visit<'ast> for Panics<'_> {
     }
 }
 
-/// What a library says goes through `tracing`, where an operator can filter it; standard output belongs to the
-/// commands of programs, and to examples.
+/// Reports print macros in libraries. Libraries log through `tracing`, which operators can filter. Only binaries and
+/// examples may print.
 pub fn libraries_do_not_print(source: &Source) -> Vec<Violation> {
-    let program = ["cli", "tests"].contains(&source.krate.as_str())
+    let is_binary = ["cli", "tests"].contains(&source.krate.as_str())
         || source.path.starts_with("crates/bench/src/compare");
-    let prints = !program && source.scope == Scope::Shipped;
-    let mut finder = Prints { source, found: Vec::new() };
-    source.shipped.iter().filter(|_| prints).for_each(|item| finder.visit_item(item));
+    let is_library = !is_binary && source.scope == Scope::Shipped;
+    let mut finder = PrintFinder { source, found: Vec::new() };
+    source.shipped.iter().filter(|_| is_library).for_each(|item| finder.visit_item(item));
     finder.found
 }
 
-struct Prints<'a> {
+struct PrintFinder<'a> {
     source: &'a Source,
     found: Vec<Violation>,
 }
 
-impl<'ast> Visit<'ast> for Prints<'_> {
+impl<'ast> Visit<'ast> for PrintFinder<'_> {
     fn visit_macro(&mut self, call: &'ast Macro) {
         if let Some(name) = call.path.segments.last().map(|s| &s.ident)
             && ["print", "println", "eprint", "eprintln"].iter().any(|m| name == m)
@@ -122,7 +126,7 @@ impl<'ast> Visit<'ast> for Prints<'_> {
     }
 }
 
-/// Names that have no business in a pure function of the log: clocks, randomness, hash order, the outside world.
+/// Names that a pure function of the log must not use: clocks, randomness, hash order, I/O and concurrency.
 const IMPURE: &[&str] = &[
     "SystemTime",
     "Instant",
@@ -146,29 +150,29 @@ const IMPURE: &[&str] = &[
     "await",
 ];
 
-/// Same entries, same bytes, on every node and every version: rule 6. `types` is below the machine and held alike,
-/// save for what its seams name.
+/// Reports nondeterministic constructs in the state machine. The same log entries must produce the same state on every
+/// node and in every version (rule 6 in ARCHITECTURE.md). Also covers `types`, on which the state machine depends.
 pub fn machine_is_pure(source: &Source) -> Vec<Violation> {
     if !["machine", "types"].contains(&source.krate.as_str()) || source.scope != Scope::Shipped {
         return Vec::new();
     }
-    let mut finder = Impure { source, found: Vec::new() };
+    let mut finder = ImpurityFinder { source, found: Vec::new() };
     for item in &source.shipped {
         finder.visit_item(item);
     }
     finder.found
 }
 
-struct Impure<'a> {
+struct ImpurityFinder<'a> {
     source: &'a Source,
     found: Vec<Violation>,
 }
 
-impl Impure<'_> {
+impl ImpurityFinder<'_> {
     fn check(&mut self, ident: &proc_macro2::Ident) {
         if IMPURE.iter().any(|name| ident == name) {
             let what = format!(
-                "`{ident}` in {}: the state machine is a pure function of the log",
+                "`{ident}` in {}: the state machine must be a pure function of the log",
                 self.source.krate
             );
             self.found.push(self.source.violation(ident.span().start().line, what));
@@ -186,7 +190,7 @@ impl Impure<'_> {
     }
 }
 
-impl<'ast> Visit<'ast> for Impure<'_> {
+impl<'ast> Visit<'ast> for ImpurityFinder<'_> {
     fn visit_path(&mut self, path: &'ast syn::Path) {
         for segment in &path.segments {
             self.check(&segment.ident);
@@ -218,36 +222,38 @@ impl<'ast> Visit<'ast> for Impure<'_> {
     }
 }
 
-/// An unbiased `select!` draws the order of its arms from a generator that no seed reaches.
+/// Reports `select!` without `biased;`. It polls its branches in a random order that the simulator's seed does not
+/// control.
 pub fn select_is_biased(source: &Source) -> Vec<Violation> {
-    let mut finder = Selects { source, found: Vec::new() };
+    let mut finder = SelectFinder { source, found: Vec::new() };
     for item in &source.shipped {
         finder.visit_item(item);
     }
     finder.found
 }
 
-struct Selects<'a> {
+struct SelectFinder<'a> {
     source: &'a Source,
     found: Vec<Violation>,
 }
 
-impl<'ast> Visit<'ast> for Selects<'_> {
+impl<'ast> Visit<'ast> for SelectFinder<'_> {
     fn visit_macro(&mut self, call: &'ast Macro) {
         let name = call.path.segments.last().map(|s| s.ident.to_string()).unwrap_or_default();
         let first = call.tokens.clone().into_iter().next().map(|t| t.to_string()).unwrap_or_default();
         if name == "select" && first != "biased" {
             let line = call.path.segments[0].ident.span().start().line;
-            self.found
-                .push(self.source.violation(line, "select! without `biased;`: its order is drawn at random"));
+            self.found.push(
+                self.source.violation(line, "select! without `biased;` polls its branches in random order"),
+            );
         }
         visit::visit_macro(self, call);
     }
 }
 
 #[test]
-fn chosen_panics_are_found_also_inside_macros() {
-    let count = |text: &str| no_chosen_panics(&Source::snippet("node", "src/x.rs", text)).len();
+fn explicit_panics_are_reported_even_inside_macros() {
+    let count = |text: &str| no_explicit_panics(&Source::snippet("node", "src/x.rs", text)).len();
     assert_eq!(count("fn f() { a.unwrap(); }"), 1);
     assert_eq!(count("fn f() { a.b()?.expect(\"c\"); }"), 1);
     assert_eq!(count("fn f() { panic!(\"no\"); }"), 1);
@@ -260,7 +266,7 @@ fn chosen_panics_are_found_also_inside_macros() {
 }
 
 #[test]
-fn a_print_in_a_library_is_found() {
+fn print_in_library_is_reported() {
     let count = |krate: &str| {
         libraries_do_not_print(&Source::snippet(krate, "src/x.rs", "fn f() { eprintln!(\"here\"); }")).len()
     };
@@ -269,7 +275,7 @@ fn a_print_in_a_library_is_found() {
 }
 
 #[test]
-fn impurity_is_found_in_the_machine_and_nowhere_else() {
+fn impurity_is_reported_only_in_the_state_machine() {
     let count = |krate: &str, text: &str| machine_is_pure(&Source::snippet(krate, "src/x.rs", text)).len();
     assert_eq!(count("machine", "use std::time::{Duration, Instant};"), 1);
     assert_eq!(count("machine", "fn f() { std::time::SystemTime::now(); }"), 1);
@@ -284,7 +290,7 @@ fn impurity_is_found_in_the_machine_and_nowhere_else() {
 }
 
 #[test]
-fn a_select_in_random_order_is_found() {
+fn unbiased_select_is_reported() {
     let count = |text: &str| select_is_biased(&Source::snippet("node", "src/x.rs", text)).len();
     assert_eq!(count("fn f() { tokio::select! { a = b => {} } }"), 1);
     assert_eq!(count("fn f() { tokio::select! { biased; a = b => {} } }"), 0);

@@ -1,8 +1,8 @@
-//! The order of the crates. What a crate may know about is the first thing that a reader wants to rely on, and the
-//! first that erodes: one dependency the wrong way and the pure core knows about sockets.
+//! Enforces the dependency order of the crates. Readers rely on this order, and it erodes easily: one wrong dependency
+//! would give the pure state machine access to sockets.
 
 use crate::source::Violation;
-use crate::workspace::{Dependency, short};
+use crate::workspace::{Dependency, short_name};
 
 /// Every member of the workspace, lowest first.
 pub const ALL: &[&str] = &[
@@ -20,53 +20,63 @@ pub const ALL: &[&str] = &[
     "tests",
 ];
 
-/// A crate and the members that it may depend on to run. Test dependencies are free.
-const TABLE: &[(&str, &[&str])] = &[
+/// Each crate with the workspace members that it may depend on. Test and build dependencies are not restricted.
+const ALLOWED: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("machine", &["types"]),
-    // Only for `GroupId` and `LogId`: bytes on disk know nothing of what they mean.
+    // Only for `GroupId` and `LogId`: storage does not interpret the bytes that it stores.
     ("storage", &["types"]),
     ("wire", &["types"]),
     ("consensus", &["types", "machine", "storage", "wire"]),
     ("node", &["types", "machine", "storage", "wire", "consensus"]),
     ("client", &["types", "wire"]),
-    // Programs of any kind, from outside: it knows nothing of ours but how a node is started.
+    // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "client", "processes"]),
     ("cli", &["types", "node", "client", "processes", "bench"]),
-    // What fuzz targets share: it knows nothing of what they read.
+    // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),
 ];
 
-pub fn order(dependencies: &[Dependency]) -> Vec<Violation> {
-    let ours = dependencies
+/// Reports dependencies between workspace members that [`ALLOWED`] does not permit.
+pub fn check_order(dependencies: &[Dependency]) -> Vec<Violation> {
+    let internal = dependencies
         .iter()
-        .filter(|d| d.shipped && ALL.contains(&short(&d.on)) && d.on.starts_with("quorate-"));
-    ours.filter(|d| !allowed(&d.from).contains(&short(&d.on)))
+        .filter(|d| d.shipped && ALL.contains(&short_name(&d.on)) && d.on.starts_with("quorate-"));
+    internal
+        .filter(|d| !allowed(&d.from).contains(&short_name(&d.on)))
         .map(|d| Violation {
             path: format!("crates/{}/Cargo.toml", d.from).into(),
             line: 1,
-            what: format!("{} may not depend on {}; it may on {:?}", d.from, short(&d.on), allowed(&d.from)),
+            message: format!(
+                "{} must not depend on {}; allowed dependencies: {:?}",
+                d.from,
+                short_name(&d.on),
+                allowed(&d.from)
+            ),
         })
         .collect()
 }
 
 fn allowed(krate: &str) -> &'static [&'static str] {
-    TABLE.iter().find(|(name, _)| *name == krate).map_or(&[], |(_, may)| may)
+    ALLOWED.iter().find(|(name, _)| *name == krate).map_or(&[], |(_, may)| may)
 }
 
 #[test]
-fn a_dependency_down_the_table_is_found() {
+fn dependency_on_a_higher_crate_is_reported() {
     let depends =
         |from: &str, on: &str, shipped| Dependency { from: from.to_owned(), on: on.to_owned(), shipped };
-    assert!(order(&[depends("node", "quorate-consensus", true)]).is_empty());
-    assert!(order(&[depends("machine", "quorate-storage", false)]).is_empty(), "test dependencies are free");
-    assert_eq!(order(&[depends("machine", "quorate-storage", true)]).len(), 1);
-    assert_eq!(order(&[depends("client", "quorate-node", true)]).len(), 1);
+    assert!(check_order(&[depends("node", "quorate-consensus", true)]).is_empty());
+    assert!(
+        check_order(&[depends("machine", "quorate-storage", false)]).is_empty(),
+        "test dependencies are not restricted"
+    );
+    assert_eq!(check_order(&[depends("machine", "quorate-storage", true)]).len(), 1);
+    assert_eq!(check_order(&[depends("client", "quorate-node", true)]).len(), 1);
     assert_eq!(
-        order(&[depends("newcomer", "quorate-types", true)]).len(),
+        check_order(&[depends("newcomer", "quorate-types", true)]).len(),
         1,
-        "a new crate is entered in the table"
+        "a new crate must be added to the table"
     );
 }

@@ -1,4 +1,4 @@
-//! What reads bytes is fuzzed: a decoder that nobody throws garbage at is one that was only ever shown what it likes.
+//! Requires a fuzz target for every decoder. Otherwise a decoder might only ever be tested with valid input.
 
 use crate::source::{Scope, Source, Violation};
 use crate::workspace::Document;
@@ -6,32 +6,33 @@ use std::path::Path;
 use syn::visit::{self, Visit};
 use syn::{ExprPath, ImplItemFn, ItemFn};
 
-/// Where the targets are listed, by the files of their decoders.
-pub const TABLE: &str = "docs/fuzzing.md";
+/// The document that lists the fuzz targets by the source files of their decoders.
+pub const TABLE: &str = "docs/development/fuzzing.md";
 
-/// What others read: results of a benchmark, and what the kernel says of processes.
-const OTHERS: &[&str] = &["bench", "processes", "fuzz", "tests"];
+/// Exempt crates: test code, and crates that only parse benchmark results or process information from the kernel.
+const EXEMPT_CRATES: &[&str] = &["bench", "processes", "fuzz", "tests"];
 
-/// A file that defines a decoder, or parses a text by serde, is in the table, or the `mod.rs` beside it is.
+/// Reports a file that defines a decoder or parses JSON or TOML, unless the table lists the file or the `mod.rs` in its
+/// folder.
 pub fn are_fuzzed(source: &Source, table: &Document) -> Vec<Violation> {
-    if source.scope != Scope::Shipped || OTHERS.contains(&source.krate.as_str()) {
+    if source.scope != Scope::Shipped || EXEMPT_CRATES.contains(&source.krate.as_str()) {
         return Vec::new();
     }
-    let mut finder = Decoders(None);
+    let mut finder = DecoderFinder(None);
     source.shipped.iter().for_each(|item| finder.visit_item(item));
     let Some(line) = finder.0 else { return Vec::new() };
     let path = source.path.strip_prefix("crates").unwrap_or(&source.path);
-    let is_named = |path: &Path| table.text.contains(&format!("`{}`", path.display()));
-    if is_named(path) || is_named(&path.with_file_name("mod.rs")) {
+    let is_listed = |path: &Path| table.text.contains(&format!("`{}`", path.display()));
+    if is_listed(path) || is_listed(&path.with_file_name("mod.rs")) {
         return Vec::new();
     }
-    vec![source.violation(line, format!("a decoder that is not in {TABLE}: give it a fuzz target"))]
+    vec![source.violation(line, format!("this decoder is not listed in {TABLE}: add a fuzz target for it"))]
 }
 
-/// The line of the first decoder.
-struct Decoders(Option<usize>);
+/// Finds the line of the first decoder in a file.
+struct DecoderFinder(Option<usize>);
 
-impl Decoders {
+impl DecoderFinder {
     fn check(&mut self, name: &syn::Ident) {
         if name == "decode" || name.to_string().starts_with("decode_") {
             self.0.get_or_insert(name.span().start().line);
@@ -39,7 +40,7 @@ impl Decoders {
     }
 }
 
-impl<'ast> Visit<'ast> for Decoders {
+impl<'ast> Visit<'ast> for DecoderFinder {
     fn visit_item_fn(&mut self, function: &'ast ItemFn) {
         self.check(&function.sig.ident);
         visit::visit_item_fn(self, function);
@@ -52,9 +53,9 @@ impl<'ast> Visit<'ast> for Decoders {
 
     fn visit_expr_path(&mut self, path: &'ast ExprPath) {
         let names: Vec<String> = path.path.segments.iter().map(|segment| segment.ident.to_string()).collect();
-        if let [.., by, how] = names.as_slice()
-            && ["serde_json", "toml"].contains(&by.as_str())
-            && how.starts_with("from_")
+        if let [.., module, function] = names.as_slice()
+            && ["serde_json", "toml"].contains(&module.as_str())
+            && function.starts_with("from_")
         {
             self.0.get_or_insert(path.path.segments[0].ident.span().start().line);
         }
@@ -63,7 +64,7 @@ impl<'ast> Visit<'ast> for Decoders {
 }
 
 #[test]
-fn a_decoder_that_is_not_in_the_table_is_found() {
+fn unlisted_decoder_is_reported() {
     let text = "| `x/src/a.rs` | `fuzz_a` |\n| `x/src/rows/mod.rs` | `fuzz_rows` |".to_owned();
     let table = Document { path: TABLE.into(), text };
     let count = |path: &str, text: &str| are_fuzzed(&Source::snippet("x", path, text), &table).len();

@@ -1,4 +1,5 @@
-//! Documents that name tests must name tests that exist: a promise whose proof was renamed away is only a promise.
+//! Checks that the tests and files which documents refer to exist, so that a rename cannot leave a guarantee without
+//! its test.
 
 use crate::source::{Source, Violation, is_test_only};
 use crate::workspace::Document;
@@ -8,40 +9,41 @@ use std::path::Path;
 use syn::visit::{self, Visit};
 use syn::{ItemFn, Macro};
 
-/// How a document marks the cell of a table row that names tests.
-const MARK: &str = "held by";
+/// The header of table columns that name tests.
+const TEST_COLUMN: &str = "held by";
 
-/// Every name in backquotes, in the columns of a table that are headed by [`MARK`], is a test.
+/// Reports names in backquotes that are not tests, in table columns with the header [`TEST_COLUMN`].
 pub fn tests_exist(document: &Document, sources: &[Source]) -> Vec<Violation> {
     let known = test_names(sources);
-    let missing = named(&document.text).into_iter().filter(|(_, name)| !known.contains(name));
+    let missing = referenced_tests(&document.text).into_iter().filter(|(_, name)| !known.contains(name));
     missing
         .map(|(line, name)| Violation {
             path: document.path.clone(),
             line,
-            what: format!("there is no test `{name}`"),
+            message: format!("there is no test `{name}`"),
         })
         .collect()
 }
 
-/// Every link of a document to a file of this repository leads somewhere.
-pub fn links_lead_somewhere(document: &Document, exists: impl Fn(&Path) -> bool) -> Vec<Violation> {
+/// Reports links to files of this repository that do not exist.
+pub fn links_resolve(document: &Document, exists: impl Fn(&Path) -> bool) -> Vec<Violation> {
     let mut broken = Vec::new();
     for (number, line) in document.text.lines().enumerate() {
         for rest in line.split("](").skip(1) {
             let target = rest.split([')', '#']).next().unwrap_or_default();
-            let outside = target.is_empty() || target.contains("://");
+            let is_external = target.is_empty() || target.contains("://");
             let path = document.path.parent().unwrap_or(Path::new("")).join(target);
-            if !outside && !exists(&path) {
-                let what = format!("the link to {target} leads nowhere");
-                broken.push(Violation { path: document.path.clone(), line: number + 1, what });
+            if !is_external && !exists(&path) {
+                let message = format!("the link to {target} is broken");
+                broken.push(Violation { path: document.path.clone(), line: number + 1, message });
             }
         }
     }
     broken
 }
 
-fn named(text: &str) -> Vec<(usize, String)> {
+/// Returns the test names in a document's tables, with their line numbers.
+fn referenced_tests(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut columns: Vec<bool> = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -51,7 +53,7 @@ fn named(text: &str) -> Vec<(usize, String)> {
         }
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
         if columns.is_empty() {
-            columns = cells.iter().map(|cell| cell.eq_ignore_ascii_case(MARK)).collect();
+            columns = cells.iter().map(|cell| cell.eq_ignore_ascii_case(TEST_COLUMN)).collect();
             continue;
         }
         let marked = cells.iter().zip(&columns).filter(|(_, marked)| **marked);
@@ -62,20 +64,20 @@ fn named(text: &str) -> Vec<(usize, String)> {
 }
 
 fn test_names(sources: &[Source]) -> BTreeSet<String> {
-    let mut finder = Tests::default();
+    let mut finder = TestFinder::default();
     for source in sources {
-        finder.visit_file(&source.all);
+        finder.visit_file(&source.syntax);
     }
     finder.names
 }
 
 #[derive(Default)]
-struct Tests {
+struct TestFinder {
     names: BTreeSet<String>,
 }
 
-impl Tests {
-    /// Tests that a macro (`proptest!`, a contract suite) writes: every `fn name` in its tokens.
+impl TestFinder {
+    /// Collects tests that a macro generates (`proptest!`, a contract suite). Every `fn name` in its tokens counts.
     fn scan(&mut self, tokens: TokenStream) {
         let tokens: Vec<TokenTree> = tokens.into_iter().collect();
         for pair in tokens.windows(2) {
@@ -93,7 +95,7 @@ impl Tests {
     }
 }
 
-impl<'ast> Visit<'ast> for Tests {
+impl<'ast> Visit<'ast> for TestFinder {
     fn visit_item_fn(&mut self, function: &'ast ItemFn) {
         if is_test_only(&function.attrs) {
             self.names.insert(function.sig.ident.to_string());
@@ -107,7 +109,7 @@ impl<'ast> Visit<'ast> for Tests {
 }
 
 #[test]
-fn a_test_that_is_named_and_not_there_is_found() {
+fn reference_to_missing_test_is_reported() {
     let source = Source::snippet(
         "x",
         "src/x.rs",
@@ -119,14 +121,14 @@ fn a_test_that_is_named_and_not_there_is_found() {
     };
     assert_eq!(check("| `one` | `there`, `also`, `prop` |"), 0);
     assert_eq!(check("| `one` | `missing` |"), 1);
-    assert_eq!(check("| one | `helper` |"), 1, "a function that is no test proves nothing");
+    assert_eq!(check("| one | `helper` |"), 1, "a helper function must not count as a test");
 }
 
 #[test]
-fn a_broken_link_is_found() {
+fn broken_link_is_reported() {
     let check = |text: &str| {
         let document = Document { path: "docs/a.md".into(), text: text.to_owned() };
-        links_lead_somewhere(&document, |path| path == Path::new("docs/b.md")).len()
+        links_resolve(&document, |path| path == Path::new("docs/b.md")).len()
     };
     assert_eq!(
         check("see [b](b.md), [there](b.md#part), [above](#here) and [elsewhere](https://example.org/c.md)"),

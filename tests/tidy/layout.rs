@@ -1,10 +1,11 @@
-//! Where things are, and what must not be left lying about.
+//! Rules about file layout and leftovers: code in `lib.rs`, markers of unfinished work, local paths, unused files and
+//! tests that never run.
 
 use crate::source::{Scope, Source, Violation};
 use crate::workspace::{Document, Workspace};
 use syn::Item;
 
-/// `lib.rs` is what a stranger opens first: the crate's documentation, its modules, what it offers.
+/// Reports code in `lib.rs`. Newcomers open that file first, so it contains only documentation, modules and re-exports.
 pub fn lib_is_a_table_of_contents(source: &Source) -> Vec<Violation> {
     if !source.is_lib() || source.scope != Scope::Shipped {
         return Vec::new();
@@ -14,18 +15,17 @@ pub fn lib_is_a_table_of_contents(source: &Source) -> Vec<Violation> {
         Item::Use(_) | Item::ExternCrate(_) => false,
         _ => true,
     };
-    let place = |item: &Item| syn::spanned::Spanned::span(item).start().line;
-    let what =
-        "lib.rs holds documentation, attributes, `mod` lines and re-exports only: move this into a module";
-    source.shipped.iter().filter(stray).map(|item| source.violation(place(item), what)).collect()
+    let line_of = |item: &Item| syn::spanned::Spanned::span(item).start().line;
+    let what = "lib.rs may contain only documentation, attributes, `mod` lines and re-exports: move this into a module";
+    source.shipped.iter().filter(stray).map(|item| source.violation(line_of(item), what)).collect()
 }
 
-/// Marks of unfinished work, written in two halves so that this file does not find itself.
+/// Markers of unfinished work, split in two so that this file does not match itself.
 const UNFINISHED: &[&str] =
     &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X"), concat!("HA", "CK")];
 
-/// Places that exist on one machine only.
-const PLACES: &[&str] =
+/// Parts of paths that exist only on a developer's computer.
+const LOCAL_PATHS: &[&str] =
     &[concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/Use", "rs/"), concat!("/wo", "rk/")];
 
 pub fn no_leftovers(source: &Source) -> Vec<Violation> {
@@ -34,7 +34,7 @@ pub fn no_leftovers(source: &Source) -> Vec<Violation> {
 
 pub fn no_leftovers_in_text(document: &Document) -> Vec<Violation> {
     let found = leftovers(&document.text).into_iter();
-    found.map(|(line, what)| Violation { path: document.path.clone(), line, what }).collect()
+    found.map(|(line, message)| Violation { path: document.path.clone(), line, message }).collect()
 }
 
 fn leftovers(text: &str) -> Vec<(usize, String)> {
@@ -44,14 +44,14 @@ fn leftovers(text: &str) -> Vec<(usize, String)> {
         for mark in UNFINISHED.iter().filter(|mark| words.contains(mark)) {
             found.push((number + 1, format!("{mark}: do it now, or open an issue")));
         }
-        for place in PLACES.iter().filter(|place| line.contains(*place)) {
-            found.push((number + 1, format!("{place}: a path of somebody's machine")));
+        for prefix in LOCAL_PATHS.iter().filter(|place| line.contains(*place)) {
+            found.push((number + 1, format!("{prefix}: this path exists only on one computer")));
         }
     }
     found
 }
 
-/// A file that no target reaches is not compiled, not linted and not tested, and looks as if it were.
+/// Reports source files that belong to no target. They are silently not compiled, linted or tested.
 pub fn no_orphans(workspace: &Workspace) -> Vec<Violation> {
     let reached = |path: &_| workspace.sources.iter().any(|s| &s.path == path);
     let orphans = workspace.files.iter().filter(|path| !reached(*path));
@@ -59,20 +59,21 @@ pub fn no_orphans(workspace: &Workspace) -> Vec<Violation> {
         .map(|path| Violation {
             path: path.clone(),
             line: 1,
-            what: "no target compiles this file".to_owned(),
+            message: "no target compiles this file".to_owned(),
         })
         .collect()
 }
 
-/// `test = false` saves building a target a second time; a test in it would never run, and look as if it did.
+/// Reports tests in targets with `test = false`. That setting saves building the target twice, but its tests silently
+/// never run.
 pub fn every_test_runs(source: &Source) -> Vec<Violation> {
-    let asleep = !source.tested && (source.test_lines > 0 || source.scope == Scope::Test);
-    let what = "tests of a target that says `test = false` in its Cargo.toml: they do not run";
-    asleep.then(|| source.violation(1, what)).into_iter().collect()
+    let never_run = !source.tested && (source.test_lines > 0 || source.scope == Scope::Test);
+    let what = "these tests never run, because their target has `test = false` in Cargo.toml";
+    never_run.then(|| source.violation(1, what)).into_iter().collect()
 }
 
 #[test]
-fn a_test_that_does_not_run_is_found() {
+fn test_that_never_runs_is_reported() {
     let count = |tested: bool, scope: Scope, text: &str| {
         every_test_runs(&Source { tested, scope, ..Source::snippet("x", "crates/x/src/a.rs", text) }).len()
     };
@@ -85,7 +86,7 @@ fn a_test_that_does_not_run_is_found() {
 }
 
 #[test]
-fn code_in_lib_rs_is_found() {
+fn code_in_lib_rs_is_reported() {
     let count = |path: &str, text: &str| lib_is_a_table_of_contents(&Source::snippet("x", path, text)).len();
     assert_eq!(count("crates/x/src/lib.rs", "//! Docs.\nmod a;\npub mod b;\npub use a::A;"), 0);
     assert_eq!(count("crates/x/src/lib.rs", "pub fn f() {}"), 1);
@@ -95,21 +96,21 @@ fn code_in_lib_rs_is_found() {
 }
 
 #[test]
-fn leftovers_are_found() {
+fn leftovers_are_reported() {
     for mark in UNFINISHED {
         assert_eq!(
             leftovers(&format!("// fine\n// {mark}: later")),
             [(2, format!("{mark}: do it now, or open an issue"))]
         );
     }
-    for place in PLACES {
-        assert_eq!(leftovers(&format!("let p = \"{place}me\";")).len(), 1);
+    for prefix in LOCAL_PATHS {
+        assert_eq!(leftovers(&format!("let p = \"{prefix}me\";")).len(), 1);
     }
     assert!(leftovers("// a method and a hacksaw; see /tmp").is_empty());
 }
 
 #[test]
-fn an_orphan_is_found() {
+fn uncompiled_file_is_reported() {
     let source = Source::snippet("x", "crates/x/src/lib.rs", "");
     let files = ["crates/x/src/lib.rs", "crates/x/src/forgotten.rs"].map(Into::into);
     let workspace = Workspace {

@@ -1,13 +1,13 @@
-//! The house rules, held by a test. Each rule lives in a file of its own, says why it is there, and proves on a bad
+//! Repository checks, run as tests. Each rule is defined in a module that explains its purpose and shows with a bad
 //! snippet that it can fail.
 //!
-//! Sources are read as the compiler reads them: from each target's root along its `mod` lines, with what is compiled
-//! for tests only set apart. Dependencies come from `cargo metadata` and from the manifests.
+//! Sources are found as the compiler finds them: by following `mod` lines from each target's root. Test-only code is
+//! separated from the rest. Dependencies come from `cargo metadata` and the manifests.
 
-#![allow(clippy::expect_used, reason = "a test ends by a panic that says what was expected")]
+#![allow(clippy::expect_used, reason = "tests fail by panicking")]
 #![allow(
     unreachable_pub,
-    reason = "a test target exports nothing; `pub` says what its modules offer each other"
+    reason = "a test target exports nothing; `pub` marks items shared between its modules"
 )]
 
 mod bans;
@@ -28,151 +28,158 @@ use std::sync::{LazyLock, mpsc};
 use std::thread;
 use workspace::Workspace;
 
-type Look = Box<dyn FnOnce(&Workspace) + Send>;
+type Query = Box<dyn FnOnce(&Workspace) + Send>;
 
-/// Takes looks at the workspace. It is parsed once, for all tests, and syntax trees stay on the thread that parsed them.
-static WORKSPACE: LazyLock<mpsc::Sender<Look>> = LazyLock::new(|| {
-    let (looks, asked) = mpsc::channel::<Look>();
+/// Sends queries to the thread that owns the workspace. The workspace is parsed once for all tests, and syntax trees
+/// cannot be sent between threads.
+static WORKSPACE: LazyLock<mpsc::Sender<Query>> = LazyLock::new(|| {
+    let (sender, receiver) = mpsc::channel::<Query>();
     thread::spawn(move || {
         let workspace = Workspace::load().expect("the workspace loads");
-        asked.into_iter().for_each(|look| look(&workspace));
+        receiver.into_iter().for_each(|query| query(&workspace));
     });
-    looks
+    sender
 });
 
-fn ask<T: Send + 'static>(look: impl FnOnce(&Workspace) -> T + Send + 'static) -> T {
-    let (answer, answered) = mpsc::channel();
-    let look = move |workspace: &Workspace| drop(answer.send(look(workspace)));
-    WORKSPACE.send(Box::new(look)).expect("the workspace loaded, and no look panicked: see above");
-    answered.recv().expect("the workspace loads, and no look panics: see above")
+fn with_workspace<T: Send + 'static>(query: impl FnOnce(&Workspace) -> T + Send + 'static) -> T {
+    let (result_sender, result_receiver) = mpsc::channel();
+    let query = move |workspace: &Workspace| drop(result_sender.send(query(workspace)));
+    WORKSPACE.send(Box::new(query)).expect("the workspace thread panicked: see above");
+    result_receiver.recv().expect("the workspace thread panicked: see above")
 }
 
-/// Fails with every violation on a line of its own, as `path:line: what`.
-fn hold(rule: impl FnOnce(&Workspace) -> Vec<Violation> + Send + 'static) {
-    let lines = ask(|workspace| rule(workspace).iter().map(ToString::to_string).collect::<Vec<_>>());
+/// Runs a rule and fails if it finds violations, printing each as `path:line: message`.
+fn enforce(rule: impl FnOnce(&Workspace) -> Vec<Violation> + Send + 'static) {
+    let lines =
+        with_workspace(|workspace| rule(workspace).iter().map(ToString::to_string).collect::<Vec<_>>());
     assert!(lines.is_empty(), "{} violation(s):\n{}", lines.len(), lines.join("\n"));
 }
 
-fn in_every_source(rule: fn(&Source) -> Vec<Violation>) {
-    hold(move |workspace| workspace.sources.iter().flat_map(rule).collect());
+fn enforce_in_every_source(rule: fn(&Source) -> Vec<Violation>) {
+    enforce(move |workspace| workspace.sources.iter().flat_map(rule).collect());
 }
 
 #[test]
-fn crates_depend_only_up_the_table() {
-    hold(|workspace| crates::order(&workspace.dependencies));
+fn crates_depend_only_on_lower_crates() {
+    enforce(|workspace| crates::check_order(&workspace.dependencies));
 }
 
 #[test]
 fn folders_of_the_node_use_only_lower_ones() {
-    in_every_source(modules::node_folders_are_in_order);
+    enforce_in_every_source(modules::node_folders_are_in_order);
 }
 
 #[test]
 fn every_technology_has_one_owner() {
-    hold(|workspace| owners::crates(&workspace.dependencies));
-    in_every_source(owners::bincode_in_codec_files);
+    enforce(|workspace| owners::check_dependencies(&workspace.dependencies));
+    enforce_in_every_source(owners::bincode_in_codec_files);
 }
 
 #[test]
 fn versions_and_lints_are_in_the_workspace_manifest_only() {
-    hold(|workspace| workspace.manifests.iter().flat_map(manifests::inherits).collect());
+    enforce(|workspace| workspace.manifests.iter().flat_map(manifests::check_inheritance).collect());
 }
 
 #[test]
 fn files_have_at_most_600_lines() {
-    in_every_source(sizes::file);
+    enforce_in_every_source(sizes::check_file);
 }
 
 #[test]
 fn functions_have_at_most_70_lines() {
-    in_every_source(sizes::functions);
+    enforce_in_every_source(sizes::check_functions);
 }
 
 #[test]
-fn nothing_outside_tests_panics_by_choice() {
-    in_every_source(bans::no_chosen_panics);
+fn no_explicit_panics_outside_tests() {
+    enforce_in_every_source(bans::no_explicit_panics);
 }
 
 #[test]
 fn libraries_print_nothing() {
-    in_every_source(bans::libraries_do_not_print);
+    enforce_in_every_source(bans::libraries_do_not_print);
 }
 
 #[test]
-fn the_machine_touches_no_clock_no_randomness_no_hash_order_and_no_io() {
-    in_every_source(bans::machine_is_pure);
+fn state_machine_uses_no_clock_randomness_hash_order_or_io() {
+    enforce_in_every_source(bans::machine_is_pure);
 }
 
 #[test]
 fn every_select_is_biased() {
-    in_every_source(bans::select_is_biased);
+    enforce_in_every_source(bans::select_is_biased);
 }
 
 #[test]
 fn lib_rs_holds_docs_modules_and_re_exports_only() {
-    in_every_source(layout::lib_is_a_table_of_contents);
+    enforce_in_every_source(layout::lib_is_a_table_of_contents);
 }
 
 #[test]
-fn nothing_is_left_to_do_and_no_machine_is_named() {
-    in_every_source(layout::no_leftovers);
-    hold(|workspace| workspace.documents.iter().flat_map(layout::no_leftovers_in_text).collect());
+fn no_unfinished_work_markers_or_local_paths() {
+    enforce_in_every_source(layout::no_leftovers);
+    enforce(|workspace| workspace.documents.iter().flat_map(layout::no_leftovers_in_text).collect());
 }
 
 #[test]
 fn every_source_file_is_compiled() {
-    hold(layout::no_orphans);
+    enforce(layout::no_orphans);
 }
 
 #[test]
 fn every_test_is_run() {
-    in_every_source(layout::every_test_runs);
+    enforce_in_every_source(layout::every_test_runs);
 }
 
 #[test]
-fn every_test_that_architecture_names_exists() {
-    hold(|workspace| {
-        let architecture = workspace.document("ARCHITECTURE.md").expect("ARCHITECTURE.md is at the top");
-        documents::tests_exist(architecture, &workspace.sources)
+fn every_test_listed_for_an_invariant_exists() {
+    enforce(|workspace| {
+        let table = workspace.document("docs/decisions/invariants.md").expect("invariants.md exists");
+        documents::tests_exist(table, &workspace.sources)
     });
 }
 
 #[test]
 fn every_decoder_has_a_fuzz_target() {
-    hold(|workspace| {
-        let table = workspace.document(decoders::TABLE).expect("the table of fuzz targets is there");
+    enforce(|workspace| {
+        let table = workspace.document(decoders::TABLE).expect("the table of fuzz targets exists");
         let fuzzed = workspace.sources.iter().flat_map(|source| decoders::are_fuzzed(source, table));
         fuzzed.chain(documents::tests_exist(table, &workspace.sources)).collect()
     });
 }
 
 #[test]
-fn links_between_documents_lead_somewhere() {
-    hold(|workspace| {
+fn links_between_documents_resolve() {
+    enforce(|workspace| {
         let texts = workspace.documents.iter().filter(|d| d.path.extension().is_some_and(|e| e == "md"));
         let exists = |path: &std::path::Path| workspace.root.join(path).exists();
-        texts.flat_map(|d| documents::links_lead_somewhere(d, exists)).collect()
+        texts.flat_map(|d| documents::links_resolve(d, exists)).collect()
     });
 }
 
 #[test]
 fn every_reason_is_explained() {
-    hold(|workspace| {
-        let document = workspace.document("docs/reasons.md").expect("docs/reasons.md is there");
+    enforce(|workspace| {
+        let document =
+            workspace.document("docs/reference/errors.md").expect("docs/reference/errors.md exists");
         let codes = |source| reasons::codes_documented(source, document);
-        let has_codes = |source: &&Source| reasons::HAVE_CODES.iter().any(|path| source.path.ends_with(path));
-        let of_the_binary = workspace.sources.iter().filter(has_codes).flat_map(codes);
-        reasons::documented(document, quorate_types::Reason::ALL).into_iter().chain(of_the_binary).collect()
+        let has_codes =
+            |source: &&Source| reasons::FILES_WITH_CODES.iter().any(|path| source.path.ends_with(path));
+        let cli_violations = workspace.sources.iter().filter(has_codes).flat_map(codes);
+        reasons::documented(document, quorate_types::Reason::ALL).into_iter().chain(cli_violations).collect()
     });
 }
 
 #[test]
-fn the_rules_see_the_whole_workspace() {
+fn loader_finds_every_workspace_member() {
     // A loader that silently finds nothing would make every rule above pass.
-    let members = ask(|workspace| {
+    let members = with_workspace(|workspace| {
         let sources_of = |krate: &str| workspace.sources.iter().filter(|s| s.krate == krate).count();
         workspace.manifests.iter().map(|m| (m.krate.clone(), sources_of(&m.krate))).collect::<Vec<_>>()
     });
-    assert!(members.iter().map(|(krate, _)| krate).eq(crates::ALL), "sorted as in the table: {members:?}");
+    assert!(
+        members.iter().map(|(krate, _)| krate).eq(crates::ALL),
+        "the members must match `crates::ALL`: {members:?}"
+    );
     assert!(members.iter().all(|(_, sources)| *sources > 0), "no source was read: {members:?}");
 }

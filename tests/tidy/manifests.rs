@@ -1,48 +1,54 @@
-//! Versions and lints are decided once, at the top: a member that brings its own is a second opinion nobody sees.
+//! Requires members to inherit versions and lints from the workspace manifest, where changes are easy to see.
 
 use crate::source::Violation;
 use crate::workspace::Manifest;
 use toml::{Table, Value};
 
-pub fn inherits(manifest: &Manifest) -> Vec<Violation> {
-    let mut wrong = Vec::new();
+/// Reports dependencies, lints and package fields that a member does not inherit from the workspace.
+pub fn check_inheritance(manifest: &Manifest) -> Vec<Violation> {
+    let mut problems = Vec::new();
     for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
         let tables = tables_of(&manifest.toml, kind);
         let entries = tables.iter().flat_map(|t| t.iter());
-        let strays = entries.filter(|(_, d)| d.get("workspace") != Some(&Value::Boolean(true)));
-        wrong.extend(
-            strays.map(|(name, _)| format!("{kind}.{name} brings its own version: use `workspace = true`")),
+        let not_inherited = entries.filter(|(_, d)| d.get("workspace") != Some(&Value::Boolean(true)));
+        problems.extend(
+            not_inherited
+                .map(|(name, _)| format!("{kind}.{name} sets its own version: use `workspace = true`")),
         );
     }
     let lints = manifest.toml.get("lints").and_then(Value::as_table);
     if !lints.is_some_and(|l| l.len() == 1 && l.get("workspace") == Some(&Value::Boolean(true))) {
-        wrong.push("[lints] must be `workspace = true` and nothing else".to_owned());
+        problems.push("[lints] must be `workspace = true` and nothing else".to_owned());
     }
     let inherited = ["version", "edition", "rust-version", "license", "publish"];
     let package = manifest.toml.get("package");
     for key in inherited {
         let value = package.and_then(|p| p.get(key)).and_then(|v| v.get("workspace"));
         if value != Some(&Value::Boolean(true)) {
-            wrong.push(format!("package.{key} must be inherited: `{key}.workspace = true`"));
+            problems.push(format!("package.{key} must be inherited: `{key}.workspace = true`"));
         }
     }
-    wrong.into_iter().map(|what| Violation { path: manifest.path.clone(), line: 1, what }).collect()
+    problems.into_iter().map(|message| Violation { path: manifest.path.clone(), line: 1, message }).collect()
 }
 
-/// The tables of a kind of dependency, those under `[target.'cfg(…)']` included.
+/// Returns the tables for one kind of dependency, including those under `[target.'cfg(…)']`.
 fn tables_of<'a>(manifest: &'a Table, kind: &str) -> Vec<&'a Table> {
     let targets = manifest.get("target").and_then(Value::as_table).into_iter().flat_map(Table::values);
-    let holders = targets.filter_map(|t| t.get(kind)).chain(manifest.get(kind));
-    holders.filter_map(Value::as_table).collect()
+    let values = targets.filter_map(|t| t.get(kind)).chain(manifest.get(kind));
+    values.filter_map(Value::as_table).collect()
 }
 
 #[test]
-fn a_member_with_its_own_version_or_lints_is_found() {
+fn member_with_own_version_or_lints_is_reported() {
     let good = "[package]\nname = \"x\"\nversion.workspace = true\nedition.workspace = true\nrust-version.workspace = true\n\
                 license.workspace = true\npublish.workspace = true\n[lints]\nworkspace = true\n";
     let check = |text: String| {
-        inherits(&Manifest { krate: "x".to_owned(), path: "Cargo.toml".into(), toml: text.parse().unwrap() })
-            .len()
+        check_inheritance(&Manifest {
+            krate: "x".to_owned(),
+            path: "Cargo.toml".into(),
+            toml: text.parse().unwrap(),
+        })
+        .len()
     };
     assert_eq!(
         check(format!("{good}[dependencies]\na.workspace = true\nb = {{ workspace = true, features = [] }}")),

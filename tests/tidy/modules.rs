@@ -1,32 +1,33 @@
-//! The order of the folders in the crate `node`. Without it every module can reach every other, and none can be understood alone.
+//! Enforces the dependency order of the folders in the crate `node`. Without it, any module could import any other, and
+//! none could be understood alone.
 
 use crate::source::{Scope, Source, Violation};
 use syn::visit::{self, Visit};
 use syn::{Path, UseTree};
 
 /// The folders of `crates/node/src`, lowest first. A folder may use those before it.
-const NODE: &[&str] =
+const NODE_FOLDERS: &[&str] =
     &["config", "auth", "observe", "net", "environment", "cluster", "data", "leader", "rpc", "node"];
 
-/// Finds imports against the order of the folders.
+/// Reports imports from higher folders, and folders that are not in [`NODE_FOLDERS`].
 pub fn node_folders_are_in_order(source: &Source) -> Vec<Violation> {
     if source.krate != "node" || source.scope != Scope::Shipped || source.is_lib() {
         return Vec::new();
     }
     let folder = source.path.strip_prefix("crates/node/src").ok().and_then(|path| path.iter().next());
     let folder = folder.map(|folder| folder.to_string_lossy().into_owned()).unwrap_or_default();
-    let Some(own) = NODE.iter().position(|known| *known == folder) else {
+    let Some(own) = NODE_FOLDERS.iter().position(|known| *known == folder) else {
         return vec![
             source.violation(1, format!("{folder} is not a folder of this crate: see tests/tidy/modules.rs")),
         ];
     };
     let mut imports = Imports(Vec::new());
     source.shipped.iter().for_each(|item| imports.visit_item(item));
-    let upwards = imports.0.into_iter().filter(|(_, name)| NODE[own + 1..].contains(&name.as_str()));
+    let upwards = imports.0.into_iter().filter(|(_, name)| NODE_FOLDERS[own + 1..].contains(&name.as_str()));
     upwards.map(|(line, name)| source.violation(line, format!("{folder} must not use {name}"))).collect()
 }
 
-/// The first module after `crate::`, with its line.
+/// Collects the first module name of each `crate::` path, with its line number.
 struct Imports(Vec<(usize, String)>);
 
 impl Imports {
@@ -66,7 +67,7 @@ impl<'ast> Visit<'ast> for Imports {
 }
 
 #[test]
-fn an_import_against_the_order_is_found() {
+fn import_from_a_higher_folder_is_reported() {
     let count = |path: &str, text: &str| {
         node_folders_are_in_order(&Source::snippet("node", &format!("crates/node/src/{path}"), text)).len()
     };

@@ -1,15 +1,15 @@
-//! One owner per technology: what can be replaced is what one crate, or one kind of file, knows about.
+//! Restricts each third-party technology to the crates or files that own it, so that it can be replaced in one place.
 
 use crate::source::{Source, Violation};
 use crate::workspace::Dependency;
 use std::path::Path;
 use syn::visit::{self, Visit};
 
-/// A package (or a family, by prefix) and the crates that may name it, tests included where they do.
+/// Each package, or family of packages with this prefix, and the crates that may depend on it.
 const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["consensus"]),
     ("sled", &["storage"]),
-    // The simulator hands in a network of its own.
+    // The simulator supplies its own network.
     ("tonic", &["wire", "node", "client", "consensus", "tests"]),
     ("prost", &["wire", "node", "client", "consensus"]),
     ("rustls", &["wire"]),
@@ -18,45 +18,47 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("ring", &["node", "cli"]),
     ("axum", &["node"]),
     ("prometheus-client", &["node"]),
-    // A test takes what nodes tell.
+    // A test collects the spans that nodes export.
     ("opentelemetry", &["node", "tests"]),
     ("clap", &["cli", "bench", "tests"]),
     ("indicatif", &["cli", "tests"]),
     ("comfy-table", &["cli"]),
     ("turmoil", &["tests"]),
     ("bolero", &["fuzz"]),
-    // Errors are enums; `anyhow` is for programs, the load generator's driver among them, and for tests.
+    // Libraries use error enums. `anyhow` is for binaries, including the benchmark driver, and for tests.
     ("anyhow", &["cli", "bench", "tests"]),
 ];
 
-pub fn crates(dependencies: &[Dependency]) -> Vec<Violation> {
-    let strays = dependencies.iter().filter(|d| {
-        let owned = OWNERS.iter().find(|(family, _)| is_of(family, &d.on));
-        // Trying something out in a test is no ownership, save for the technologies whose types would leak.
+/// Reports dependencies on a technology by a crate that does not own it.
+pub fn check_dependencies(dependencies: &[Dependency]) -> Vec<Violation> {
+    let forbidden = dependencies.iter().filter(|d| {
+        let owned = OWNERS.iter().find(|(family, _)| is_in_family(family, &d.on));
+        // Test and build dependencies are not restricted.
         owned.is_some_and(|(_, owners)| d.shipped && !owners.contains(&d.from.as_str()))
     });
     let violation = |d: &Dependency| Violation {
         path: format!("crates/{}/Cargo.toml", d.from).into(),
         line: 1,
-        what: format!("{} belongs to other crates than {}", d.on, d.from),
+        message: format!("{} must not be a dependency of {}", d.on, d.from),
     };
-    strays.map(violation).collect()
+    forbidden.map(violation).collect()
 }
 
-fn is_of(family: &str, package: &str) -> bool {
+fn is_in_family(family: &str, package: &str) -> bool {
     package == family || package.strip_prefix(family).is_some_and(|rest| rest.starts_with('-'))
 }
 
-/// bincode is unmaintained: only files whose name or folder says codec may name it.
+/// Reports uses of bincode outside files and folders with `codec` in their name. bincode is unmaintained and must stay
+/// replaceable.
 pub fn bincode_in_codec_files(source: &Source) -> Vec<Violation> {
     if is_codec(&source.path) {
         return Vec::new();
     }
-    let mut finder = PathFinder { lines: Vec::new() };
+    let mut finder = BincodeFinder { lines: Vec::new() };
     for item in &source.shipped {
         finder.visit_item(item);
     }
-    let what = "bincode is named outside a codec file: move this into codec*.rs or a codec folder";
+    let what = "bincode is used outside a codec file: move this into codec*.rs or a codec folder";
     finder.lines.into_iter().map(|line| source.violation(line, what)).collect()
 }
 
@@ -68,11 +70,11 @@ fn is_codec(path: &Path) -> bool {
     })
 }
 
-struct PathFinder {
+struct BincodeFinder {
     lines: Vec<usize>,
 }
 
-impl<'ast> Visit<'ast> for PathFinder {
+impl<'ast> Visit<'ast> for BincodeFinder {
     fn visit_ident(&mut self, ident: &'ast proc_macro2::Ident) {
         if ident == "bincode" {
             self.lines.push(ident.span().start().line);
@@ -82,18 +84,18 @@ impl<'ast> Visit<'ast> for PathFinder {
 }
 
 #[test]
-fn a_technology_in_a_foreign_crate_is_found() {
+fn technology_outside_its_owner_is_reported() {
     let depends =
         |from: &str, on: &str| Dependency { from: from.to_owned(), on: on.to_owned(), shipped: true };
-    assert!(crates(&[depends("consensus", "openraft-rt"), depends("node", "tonic")]).is_empty());
-    assert_eq!(crates(&[depends("node", "openraft-rt")]).len(), 1);
-    assert_eq!(crates(&[depends("consensus", "sled")]).len(), 1);
-    assert_eq!(crates(&[depends("machine", "tonic-prost")]).len(), 1);
-    assert_eq!(crates(&[depends("node", "anyhow")]).len(), 1);
+    assert!(check_dependencies(&[depends("consensus", "openraft-rt"), depends("node", "tonic")]).is_empty());
+    assert_eq!(check_dependencies(&[depends("node", "openraft-rt")]).len(), 1);
+    assert_eq!(check_dependencies(&[depends("consensus", "sled")]).len(), 1);
+    assert_eq!(check_dependencies(&[depends("machine", "tonic-prost")]).len(), 1);
+    assert_eq!(check_dependencies(&[depends("node", "anyhow")]).len(), 1);
 }
 
 #[test]
-fn bincode_outside_a_codec_file_is_found() {
+fn bincode_outside_a_codec_file_is_reported() {
     let text = "use bincode::config;\nfn f() -> u8 { bincode::decode(b\"\") }";
     assert!(bincode_in_codec_files(&Source::snippet("machine", "src/codec/topic.rs", text)).is_empty());
     assert!(bincode_in_codec_files(&Source::snippet("machine", "src/codec.rs", text)).is_empty());

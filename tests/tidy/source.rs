@@ -1,16 +1,16 @@
-//! One source file, parsed, with what is compiled for tests only set apart.
+//! A parsed source file, with test-only items separated from shipped items, and the violations that rules report.
 
 use std::fmt;
 use std::path::PathBuf;
 use syn::spanned::Spanned;
 use syn::{Attribute, ImplItem, Item, Meta};
 
-/// What a file is compiled for.
+/// The kind of target that a file is compiled into.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// A library or binary: what ships.
+    /// A library or a binary.
     Shipped,
-    /// An example: read by users, so held to the same rules.
+    /// An example. Users read examples, so the same rules apply.
     Example,
     /// A build script.
     Build,
@@ -20,64 +20,66 @@ pub enum Scope {
 
 /// One file of one crate.
 pub struct Source {
-    /// Short name of its crate: `machine`, not `quorate-machine`.
+    /// The short name of the crate: `machine`, not `quorate-machine`.
     pub krate: String,
-    /// Relative to the workspace.
+    /// The path relative to the workspace root.
     pub path: PathBuf,
     pub text: String,
     pub scope: Scope,
-    /// Whether the tests in it run: its target may say `test = false`.
+    /// Whether tests in this file run. False if its target has `test = false`.
     pub tested: bool,
-    /// Everything in it.
-    pub all: syn::File,
-    /// Without what is compiled for tests only. Empty in [`Scope::Test`].
+    /// The complete syntax tree, including tests.
+    pub syntax: syn::File,
+    /// The items that are not test-only. Empty in [`Scope::Test`].
     pub shipped: Vec<Item>,
-    /// Lines that belong to items which are compiled for tests only.
+    /// Number of lines in test-only items.
     pub test_lines: usize,
 }
 
-/// A rule broken at a place.
+/// A violation of a rule, with its location.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Violation {
     pub path: PathBuf,
     pub line: usize,
-    pub what: String,
+    pub message: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}", self.path.display(), self.line, self.what)
+        write!(f, "{}:{}: {}", self.path.display(), self.line, self.message)
     }
 }
 
 impl Source {
     pub fn parse(krate: &str, path: PathBuf, text: String, scope: Scope, tested: bool) -> syn::Result<Self> {
-        let all = syn::parse_file(&text)?;
+        let syntax = syn::parse_file(&text)?;
         let mut test_lines = 0;
         let shipped = match scope {
             Scope::Test => Vec::new(),
-            Scope::Shipped | Scope::Example | Scope::Build => strip(all.items.clone(), &mut test_lines),
+            Scope::Shipped | Scope::Example | Scope::Build => {
+                strip_test_items(syntax.items.clone(), &mut test_lines)
+            }
         };
-        Ok(Self { krate: krate.to_owned(), path, text, scope, tested, all, shipped, test_lines })
+        Ok(Self { krate: krate.to_owned(), path, text, scope, tested, syntax, shipped, test_lines })
     }
 
-    /// A file for a rule's self-test.
+    /// Parses a snippet for a rule's own tests.
     pub fn snippet(krate: &str, path: &str, text: &str) -> Self {
         Self::parse(krate, path.into(), text.to_owned(), Scope::Shipped, true).expect("the snippet parses")
     }
 
-    pub fn violation(&self, line: usize, what: impl Into<String>) -> Violation {
-        Violation { path: self.path.clone(), line, what: what.into() }
+    pub fn violation(&self, line: usize, message: impl Into<String>) -> Violation {
+        Violation { path: self.path.clone(), line, message: message.into() }
     }
 
-    /// Whether it is its crate's root file.
+    /// Whether this file is the root of a library crate.
     pub fn is_lib(&self) -> bool {
         self.path.ends_with("src/lib.rs")
     }
 }
 
-/// Whether the attributes keep an item out of what ships: `#[cfg(test)]`, `#[cfg(all(test, …))]`, `#[test]` and its
-/// kin. `#[cfg(any(test, feature = "…"))]` can ship.
+/// Whether the attributes make an item test-only: `#[cfg(test)]`, `#[cfg(all(test, …))]`, `#[test]`, `#[tokio::test]`
+/// and the like. An item with `#[cfg(any(test, feature = "…"))]` is not test-only.
 pub fn is_test_only(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         let names_test = attribute.path().segments.last().is_some_and(|s| s.ident == "test");
@@ -94,7 +96,7 @@ fn requires_test(cfg: &Meta) -> bool {
     list.parse_args_with(parser).is_ok_and(|parts| parts.iter().any(requires_test))
 }
 
-fn strip(items: Vec<Item>, test_lines: &mut usize) -> Vec<Item> {
+fn strip_test_items(items: Vec<Item>, test_lines: &mut usize) -> Vec<Item> {
     let mut kept = Vec::new();
     for mut item in items {
         if is_test_only(attributes(&item)) {
@@ -104,7 +106,7 @@ fn strip(items: Vec<Item>, test_lines: &mut usize) -> Vec<Item> {
         match &mut item {
             Item::Mod(module) => {
                 if let Some((_, content)) = &mut module.content {
-                    *content = strip(std::mem::take(content), test_lines);
+                    *content = strip_test_items(std::mem::take(content), test_lines);
                 }
             }
             Item::Impl(block) => block.items.retain(|inner| {
@@ -146,7 +148,7 @@ pub fn attributes(item: &Item) -> &[Attribute] {
 }
 
 #[test]
-fn what_is_compiled_for_tests_only_is_set_apart() {
+fn test_only_items_are_separated() {
     let source = Source::snippet(
         "x",
         "src/x.rs",

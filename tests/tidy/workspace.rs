@@ -1,4 +1,4 @@
-//! Reads the workspace: members, manifests, dependencies, documents, and sources along their `mod` lines.
+//! Loads the workspace: members, manifests, dependencies, documents, and the sources reachable through `mod` lines.
 
 use crate::crates;
 use crate::source::{Scope, Source, is_test_only};
@@ -11,11 +11,11 @@ use syn::{Expr, ExprLit, Item, Lit, Meta};
 /// One dependency of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependency {
-    /// Short name of the member that depends.
+    /// The short name of the member that has the dependency.
     pub from: String,
-    /// Package name of what it depends on.
+    /// The package name of the dependency.
     pub on: String,
-    /// Whether it is needed to run, not only to test or to build.
+    /// Whether this is a normal dependency, as opposed to a test or build dependency.
     pub shipped: bool,
 }
 
@@ -26,12 +26,13 @@ pub struct Manifest {
     pub toml: toml::Table,
 }
 
-/// A text that is not Rust.
+/// A text file other than Rust source.
 pub struct Document {
     pub path: PathBuf,
     pub text: String,
 }
 
+/// All files and metadata that the rules inspect.
 pub struct Workspace {
     /// The directory of the workspace's manifest, to which all paths are relative.
     pub root: PathBuf,
@@ -39,12 +40,12 @@ pub struct Workspace {
     pub dependencies: Vec<Dependency>,
     pub manifests: Vec<Manifest>,
     pub documents: Vec<Document>,
-    /// Every `.rs` file below a member, whether a target reaches it or not.
+    /// Every `.rs` file in a member's directory, including files that belong to no target.
     pub files: BTreeSet<PathBuf>,
 }
 
-/// `quorate-machine` is `machine` in the rules.
-pub fn short(package: &str) -> &str {
+/// Returns the name that the rules use for a package: `machine` for `quorate-machine`.
+pub fn short_name(package: &str) -> &str {
     package.strip_prefix("quorate-").unwrap_or(package)
 }
 
@@ -57,7 +58,7 @@ impl Workspace {
             .other_options(vec!["--offline".to_owned()])
             .exec()?;
         let mut packages = metadata.packages;
-        packages.sort_by_key(|p| crates::ALL.iter().position(|c| *c == short(&p.name)));
+        packages.sort_by_key(|p| crates::ALL.iter().position(|c| *c == short_name(&p.name)));
         let mut sources = BTreeMap::new();
         let mut files = BTreeSet::new();
         let mut manifests = Vec::new();
@@ -66,7 +67,7 @@ impl Workspace {
             let directory = package.manifest_path.parent().context("a manifest is in a directory")?;
             rust_files(&root, directory.as_std_path(), &mut files)?;
             manifests.push(Manifest {
-                krate: short(&package.name).to_owned(),
+                krate: short_name(&package.name).to_owned(),
                 path: package.manifest_path.strip_prefix(&root)?.into(),
                 toml: std::fs::read_to_string(&package.manifest_path)?.parse()?,
             });
@@ -87,12 +88,12 @@ impl Workspace {
 }
 
 fn dependencies(package: &Package) -> Vec<Dependency> {
-    let one = |d: &cargo_metadata::Dependency| Dependency {
-        from: short(&package.name).to_owned(),
+    let convert = |d: &cargo_metadata::Dependency| Dependency {
+        from: short_name(&package.name).to_owned(),
         on: d.name.clone(),
         shipped: d.kind == DependencyKind::Normal,
     };
-    package.dependencies.iter().map(one).collect()
+    package.dependencies.iter().map(convert).collect()
 }
 
 fn read_targets(root: &Path, package: &Package, sources: &mut BTreeMap<PathBuf, Source>) -> Result<()> {
@@ -106,19 +107,19 @@ fn read_targets(root: &Path, package: &Package, sources: &mut BTreeMap<PathBuf, 
         let file = target.src_path.as_std_path();
         let children = file.parent().context("a target is in a directory")?.to_owned();
         let tested = target.test || target.is_kind(TargetKind::Bench);
-        let target = Target { krate: short(&package.name), tested };
+        let target = Target { krate: short_name(&package.name), tested };
         read_module(root, &target, file, &children, scope, sources)?;
     }
     Ok(())
 }
 
-/// What the files of a target have in common.
+/// Properties shared by all files of a target.
 struct Target<'a> {
     krate: &'a str,
     tested: bool,
 }
 
-/// Reads a module's file and those of its child modules, which are looked for in `children`.
+/// Reads a module's file and, recursively, its child modules from the directory `children`.
 fn read_module(
     root: &Path,
     target: &Target<'_>,
@@ -131,20 +132,20 @@ fn read_module(
     let text = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
     let source = Source::parse(target.krate, path.clone(), text, scope, target.tested)
         .with_context(|| format!("parsing {}", path.display()))?;
-    for module in child_modules(&source.all.items, children, file, scope) {
+    for module in child_modules(&source.syntax.items, children, file, scope) {
         read_module(root, target, &module.file, &module.children, module.scope, sources)?;
     }
     sources.insert(path, source);
     Ok(())
 }
 
-struct Child {
+struct ChildModule {
     file: PathBuf,
     children: PathBuf,
     scope: Scope,
 }
 
-fn child_modules(items: &[Item], directory: &Path, file: &Path, scope: Scope) -> Vec<Child> {
+fn child_modules(items: &[Item], directory: &Path, file: &Path, scope: Scope) -> Vec<ChildModule> {
     let mut found = Vec::new();
     for item in items {
         let Item::Mod(module) = item else { continue };
@@ -155,11 +156,11 @@ fn child_modules(items: &[Item], directory: &Path, file: &Path, scope: Scope) ->
         } else if let Some(path) = path_attribute(module) {
             let file = file.parent().unwrap_or(directory).join(path);
             let children = file.parent().unwrap_or(directory).to_owned();
-            found.push(Child { file, children, scope });
+            found.push(ChildModule { file, children, scope });
         } else {
             let flat = inside.with_extension("rs");
             let file = if flat.is_file() { flat } else { inside.join("mod.rs") };
-            found.push(Child { file, children: inside, scope });
+            found.push(ChildModule { file, children: inside, scope });
         }
     }
     found
@@ -187,7 +188,7 @@ fn rust_files(root: &Path, directory: &Path, files: &mut BTreeSet<PathBuf>) -> R
     Ok(())
 }
 
-/// Documents, manifests, protocol definitions and scripts: everything that people read beside the code.
+/// Reads all documents, manifests, protocol definitions and scripts.
 fn documents(root: &Path) -> Result<Vec<Document>> {
     let mut found = Vec::new();
     let mut directories = vec![root.to_owned()];
@@ -195,10 +196,10 @@ fn documents(root: &Path) -> Result<Vec<Document>> {
         for entry in std::fs::read_dir(directory)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let kept = [".ci", ".cargo"].contains(&name.as_str());
-            if path.is_dir() && name != "target" && (kept || !name.starts_with('.')) {
+            let is_included = [".ci", ".cargo"].contains(&name.as_str());
+            if path.is_dir() && name != "target" && (is_included || !name.starts_with('.')) {
                 directories.push(path);
-            } else if path.is_file() && (kept || is_document(&name)) {
+            } else if path.is_file() && (is_included || is_document(&name)) {
                 let text = std::fs::read_to_string(&path)?;
                 found.push(Document { path: path.strip_prefix(root)?.to_owned(), text });
             }

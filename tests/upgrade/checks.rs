@@ -1,39 +1,40 @@
-//! Checks that the cluster works while its nodes run different programs, and when all run the newer one.
+//! Checks that the cluster works while its nodes run different versions, and after all have been upgraded.
 
 use super::cluster::{Cluster, DEFAULT_GROUP, NODES};
-use super::facts::NAMESPACE;
+use super::fixture::NAMESPACE;
 use super::progress::say;
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::quota::Of;
+use quorate_client::v1::quota::Scope;
 use quorate_client::v1::{Grant, Quota};
 use quorate_client::{
-    BackupReader, BackupWriter, Client, Commit, ConsumerOptions, CopySource, Message, PublisherOptions,
+    BackupReader, BackupSource, BackupWriter, Client, Commit, ConsumerOptions, Message, PublisherOptions,
     ReadFrom, ReadOptions, Reason, RestoreError,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const MESSAGES: u64 = 20;
 const PASSWORD: &str = "correct horse battery";
 const RESTORED: &str = "shop-again";
 
-/// Creates, publishes, consumes, commits, reads and deletes through each node alone. `stage` is part of the names.
-pub(crate) async fn each_node_works(cluster: &Cluster, stage: &str) -> Result<()> {
+/// Creates, publishes, consumes, commits, reads and deletes through each node in turn. `stage` makes the names unique.
+pub(crate) async fn check_each_node(cluster: &Cluster, stage: &str) -> Result<()> {
     for index in 0..usize::from(NODES) {
         let client = cluster.client_of(index)?;
-        let worked = work(&client, &format!("{stage}-{}", index + 1)).await;
-        worked.with_context(|| format!("through node {} ({:?})", index + 1, cluster.ages()[index]))?;
+        let result = exercise(&client, &format!("{stage}-{}", index + 1)).await;
+        result
+            .with_context(|| format!("through node {} ({:?})", index + 1, cluster.node_versions()[index]))?;
     }
     Ok(())
 }
 
-async fn work(client: &Client, name: &str) -> Result<()> {
-    let kept = quorate_client::v1::TopicConfig { retention_ms: Some(86_400_000), ..Default::default() };
+async fn exercise(client: &Client, name: &str) -> Result<()> {
+    let retained = quorate_client::v1::TopicConfig { retention_ms: Some(86_400_000), ..Default::default() };
     let out = format!("{name}-out");
     for topic in [name, &out] {
-        client.create_topic(topic, kept.clone()).await?;
+        client.create_topic(topic, retained.clone()).await?;
     }
     client.create_subscription(name, Default::default(), &[(name, "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
@@ -42,8 +43,12 @@ async fn work(client: &Client, name: &str) -> Result<()> {
     }
     let mut consumer = client.consume(name, ConsumerOptions::default()).await?;
     for number in 0..MESSAGES {
-        let delivery = timeout(PATIENCE, consumer.next()).await?.context("the consumer ended")??;
-        ensure!(delivery.offset == number && delivery.attempt == 1, "{} came", delivery.offset);
+        let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
+        ensure!(
+            delivery.offset == number && delivery.attempt == 1,
+            "unexpected delivery of offset {}",
+            delivery.offset
+        );
         if number % 2 == 0 {
             delivery.ack().await?;
         } else {
@@ -68,53 +73,62 @@ async fn work(client: &Client, name: &str) -> Result<()> {
 }
 
 fn quota() -> Quota {
-    let of = Some(Of::Namespace(NAMESPACE.to_owned()));
-    Quota { of, messages_per_second: Some(1_000_000), ..Quota::default() }
+    let scope = Some(Scope::Namespace(NAMESPACE.to_owned()));
+    Quota { scope, messages_per_second: Some(1_000_000), ..Quota::default() }
 }
 
 fn grant() -> Grant {
-    Grant { permissions: vec!["publish".to_owned()], namespace: NAMESPACE.to_owned(), names: "#".to_owned() }
+    Grant {
+        permissions: vec!["publish".to_owned()],
+        namespace: NAMESPACE.to_owned(),
+        name_filter: "#".to_owned(),
+    }
 }
 
-/// A copy of a namespace.
-async fn copy(client: &Client) -> Result<Vec<u8>> {
+/// Takes a backup of the fixture's namespace in memory.
+async fn take_backup(client: &Client) -> Result<Vec<u8>> {
     let mut backup = BackupWriter::begin(Vec::new(), "upgrade", 0).await?;
-    client.back_up(NAMESPACE, CopySource::Majority, &mut backup, |_| {}).await?;
+    client.back_up(NAMESPACE, BackupSource::Majority, &mut backup, |_| {}).await?;
     Ok(backup.end().await?.1)
 }
 
-/// Makes another namespace of the copy.
-async fn restore(client: &Client, copy: &[u8]) -> Result<usize, RestoreError> {
+/// Restores the backup under a new name, and returns the number of restored namespaces.
+async fn restore(client: &Client, backup: &[u8]) -> Result<usize, RestoreError> {
     let names = BTreeMap::from([(NAMESPACE.to_owned(), RESTORED.to_owned())]);
-    let mut reader = BackupReader::begin(copy).await?;
+    let mut reader = BackupReader::begin(backup).await?;
     Ok(client.restore(&mut reader, &names, |_| {}).await?.len())
 }
 
-/// Quotas, users, roles, drains, transfers, zones and a restore, through each node where that matters.
-pub(crate) async fn administration_works(cluster: &Cluster) -> Result<()> {
+/// Checks quotas, users, roles and drains through each node, then leader transfer, restore and zones.
+pub(crate) async fn check_administration(cluster: &Cluster) -> Result<()> {
     let client = cluster.client()?;
     for index in 0..usize::from(NODES) {
-        let one = cluster.client_of(index)?;
-        one.put_quota(quota()).await?;
-        one.create_user(&format!("ann-{index}"), Some(PASSWORD), &[]).await?;
-        one.put_role("clerk", vec![grant()]).await?;
-        one.drain(index as u64 + 1, PATIENCE, PATIENCE)
+        let node_client = cluster.client_of(index)?;
+        node_client.put_quota(quota()).await?;
+        node_client.create_user(&format!("ann-{index}"), Some(PASSWORD), &[]).await?;
+        node_client.put_role("clerk", vec![grant()]).await?;
+        node_client
+            .drain(index as u64 + 1, WAIT_TIMEOUT, WAIT_TIMEOUT)
             .await
             .with_context(|| format!("drain {}", index + 1))?;
-        one.undrain(index as u64 + 1).await?;
-        let refused = one.remove_node(u64::from(NODES)).await.err().map(|error| error.refusal().reason);
-        ensure!(refused == Some(Reason::QuorumAtRisk), "a third node cannot go: {refused:?}");
+        node_client.undrain(index as u64 + 1).await?;
+        let refused =
+            node_client.remove_node(u64::from(NODES)).await.err().map(|error| error.refusal().reason);
+        ensure!(
+            refused == Some(Reason::QuorumAtRisk),
+            "removing one of three nodes must be refused: {refused:?}"
+        );
     }
     ensure!(
         client.quotas().await?.len() == 1 && client.users().await?.len() == usize::from(NODES),
-        "it is listed"
+        "the quota and the users must be listed"
     );
     client.transfer_leader(DEFAULT_GROUP, Some(2)).await?;
     client.rebalance().await?;
-    let restored = restore(&client, &copy(&client).await?).await?;
+    let restored = restore(&client, &take_backup(&client).await?).await?;
     ensure!(restored == 1, "{restored} namespaces were restored");
     let zones: Vec<String> = cluster.status().await?.nodes.iter().map(|node| node.zone.clone()).collect();
-    ensure!(zones == ["zone-1", "zone-2", "zone-3"], "the nodes say where they are: {zones:?}");
+    ensure!(zones == ["zone-1", "zone-2", "zone-3"], "unexpected zones: {zones:?}");
     say!("quotas, users, roles, drains, transfers, zones and a restore work");
     Ok(())
 }

@@ -1,55 +1,58 @@
-//! `cargo run -p quorate-tests --bin upgrade`: upgrades a cluster of real processes, node by node and under load, from a program of the
-//! past to the one of this tree, and checks that nobody notices. It is a command of its own because it builds two programs.
+//! The rolling upgrade test: `cargo run -p quorate-tests --bin upgrade`.
+//!
+//! Upgrades a cluster of real processes node by node, under load, from the binary of an older commit to the binary of
+//! this tree, and checks that clients are not affected. It is a separate command because it builds two binaries.
 
+mod binaries;
 mod checks;
 mod cluster;
-mod facts;
+mod fixture;
 mod load;
-mod programs;
 mod progress;
-mod story;
+mod scenario;
 
 use anyhow::{Context, Result};
+use binaries::{Binaries, OLDER_COMMIT};
 use clap::Parser;
 use cluster::Cluster;
-use facts::Facts;
-use load::{Amount, Books, Load};
-use programs::{OLDER, Programs};
+use fixture::Fixture;
+use load::{Load, LoadOptions, Report};
 use progress::{elapsed, say};
+use scenario::{Scenario, Stats};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use story::{Done, Story};
 
-/// Upgrades three nodes one after the other, from the program of an older commit to that of this tree, while clients of both programs
-/// publish, consume and commit.
+/// Upgrade three nodes from an older commit to this tree, under load.
 ///
-/// On the way nodes go back to the older program and forward again, and lose their disks and get everything from a node with the other
-/// program. At each step everything must work through each node.
-/// Exits 1 when something was lost, came twice or differs.
+/// Clients of both versions publish, consume and commit throughout. Nodes are also downgraded and upgraded again, and
+/// lose their disks and recover from a node with the other version. At each stage, operations must work through every
+/// node.
+///
+/// Exits with status 1 if a message was lost or duplicated, or if replicas diverge.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// The commit of the older program.
-    #[arg(long, value_name = "COMMIT", default_value = OLDER)]
+    /// The commit from which to build the older binary.
+    #[arg(long, value_name = "COMMIT", default_value = OLDER_COMMIT)]
     older: String,
 
-    /// The older program itself, instead of a commit of which it is built.
+    /// Use this older binary instead of building a commit.
     #[arg(long, value_name = "PATH", conflicts_with = "older")]
     older_bin: Option<PathBuf>,
 
-    /// The newer program, instead of this tree, of which it is built.
+    /// Use this newer binary instead of building this tree.
     #[arg(long, value_name = "PATH")]
     newer_bin: Option<PathBuf>,
 
-    /// How long the load lasts. The upgrade happens meanwhile, or that is an error.
+    /// Duration of the load. The upgrade must finish within this time.
     #[arg(long, value_name = "DURATION", default_value = "3m", value_parser = humantime::parse_duration)]
     duration: Duration,
 
-    /// Messages a second, of the clients of each program.
+    /// Messages per second from the clients of each version.
     #[arg(long, value_name = "N", default_value_t = 300)]
     rate: u32,
 
-    /// Keep data and logs also when all is well.
+    /// Keep data and logs even if the test passes.
     #[arg(long)]
     keep: bool,
 }
@@ -68,59 +71,59 @@ async fn main() -> ExitCode {
 
 async fn run(arguments: &Arguments) -> Result<()> {
     let older = match &arguments.older_bin {
-        Some(path) => programs::given(path)?,
-        None => programs::of_commit(&arguments.older)?,
+        Some(path) => binaries::resolve(path)?,
+        None => binaries::build_commit(&arguments.older)?,
     };
     let newer = match &arguments.newer_bin {
-        Some(path) => programs::given(path)?,
-        None => programs::of_this_tree()?,
+        Some(path) => binaries::resolve(path)?,
+        None => binaries::build_this_tree()?,
     };
-    let programs = Programs { older, newer };
-    let mut cluster = Cluster::start(&programs).await.context("starting the older program")?;
-    say!("three nodes of the older program form a cluster: {}", cluster.addresses().join(", "));
-    let upgraded = upgrade(&mut cluster, &programs, arguments).await;
+    let binaries = Binaries { older, newer };
+    let mut cluster = Cluster::start(&binaries).await.context("starting the older binary")?;
+    say!("started three nodes with the older binary: {}", cluster.addresses().join(", "));
+    let upgraded = upgrade(&mut cluster, &binaries, arguments).await;
     if arguments.keep || upgraded.is_err() {
-        cluster.keep();
+        cluster.keep_files();
         say!("data and logs are in {}", cluster.directory().display());
     }
     upgraded
 }
 
-async fn upgrade(cluster: &mut Cluster, programs: &Programs, arguments: &Arguments) -> Result<()> {
-    let facts = Facts::make(&cluster.client()?).await.context("what is to be there later")?;
-    let amount = Amount { duration: arguments.duration, messages_per_second: arguments.rate };
+async fn upgrade(cluster: &mut Cluster, binaries: &Binaries, arguments: &Arguments) -> Result<()> {
+    let fixture = Fixture::create(&cluster.client()?).await.context("creating the fixture")?;
+    let options = LoadOptions { duration: arguments.duration, messages_per_second: arguments.rate };
     let (nodes, directory) = (cluster.addresses(), cluster.directory());
     let mut loads = vec![
-        Load::start("older", &programs.older, &nodes, amount, 1, &directory)?,
-        Load::start("newer", &programs.newer, &nodes, amount, 2, &directory)?,
+        Load::start("older", &binaries.older, &nodes, options, 1, &directory)?,
+        Load::start("newer", &binaries.newer, &nodes, options, 2, &directory)?,
     ];
-    let mut story = Story { cluster, loads: &mut loads, done: Done::default() };
-    let told = story.tell().await;
-    let done = story.done;
-    if told.is_err() {
+    let mut scenario = Scenario { cluster, loads: &mut loads, stats: Stats::default() };
+    let result = scenario.run().await;
+    let stats = scenario.stats;
+    if result.is_err() {
         for load in loads {
-            load.give_up().await;
+            load.interrupt().await;
         }
-        return told;
+        return result;
     }
-    say!("upgraded; the load goes on to its end, and its books are closed");
-    let mut books: Vec<Books> = Vec::new();
+    say!("upgrade complete; waiting for the load to finish and report");
+    let mut reports: Vec<Report> = Vec::new();
     for load in loads {
-        books.push(load.finish().await?);
+        reports.push(load.finish().await?);
     }
-    books.iter().try_for_each(Books::check)?;
-    facts.check(&cluster.client()?).await.context("what was there before the upgrade")?;
-    let equal = cluster.wait_equal().await?;
+    reports.iter().try_for_each(Report::check)?;
+    fixture.check(&cluster.client()?).await.context("checking the data from before the upgrade")?;
+    let status = cluster.wait_equal().await?;
     cluster.stop().await?;
     cluster.check_logs()?;
     println!(
         "{} upgrades and {} downgrades of a node, {} lost disks, {} snapshots sent; led by {:?} while mixed",
-        done.upgrades, done.downgrades, done.wipes, done.snapshots, done.led_by
+        stats.upgrades, stats.downgrades, stats.wipes, stats.snapshots, stats.led_by
     );
-    for book in &books {
-        println!("{}", book.line()?);
+    for report in &reports {
+        println!("{}", report.summary()?);
     }
-    for group in &equal.groups {
+    for group in &status.groups {
         let state = group.replicas.first().map_or(0, |replica| replica.state_hash);
         println!(
             "group {}: version {}, {} replicas with state {state:016x} after entry {}",
@@ -130,6 +133,6 @@ async fn upgrade(cluster: &mut Cluster, programs: &Programs, arguments: &Argumen
             group.commit_index
         );
     }
-    println!("Nothing was lost, nothing came twice, and what was there before the upgrade is there.");
+    println!("No messages were lost or duplicated, and the data from before the upgrade is intact.");
     Ok(())
 }

@@ -1,23 +1,24 @@
-//! What is said on the way, on standard error; and waiting for a condition, the only place that sleeps.
+//! Prints progress to standard error, and polls for conditions. No other code in this test sleeps.
 
 use anyhow::{Result, bail};
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// For what takes seconds on an idle machine. Two busy cores and a debug build make it slower, not wrong.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// The timeout for steps that take seconds on an idle host. Generous, so that two busy cores and a debug build do not
+/// fail the test.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Seconds since this was asked first.
+/// Returns the seconds since the first call.
 pub(crate) fn elapsed() -> f64 {
-    static BEGAN: OnceLock<Instant> = OnceLock::new();
-    BEGAN.get_or_init(Instant::now).elapsed().as_secs_f64()
+    static START: OnceLock<Instant> = OnceLock::new();
+    START.get_or_init(Instant::now).elapsed().as_secs_f64()
 }
 
-/// A line of progress.
+/// Prints a line of progress with the elapsed time.
 macro_rules! say {
     ($($text:tt)*) => {
         eprintln!("{:7.1} s  {}", $crate::progress::elapsed(), format_args!($($text)*))
@@ -25,16 +26,16 @@ macro_rules! say {
 }
 pub(crate) use say;
 
-/// Looks until there is something to see, and says what was waited for, and what was seen last, when it never comes.
-pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + PATIENCE;
+/// Calls `check` until it succeeds. On timeout, the error names `what` was awaited and the last failure.
+pub(crate) async fn wait_until<T>(what: &str, mut check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        match look().await {
+        match check().await {
             Ok(found) => return Ok(found),
             Err(error) if Instant::now() >= deadline => {
-                bail!("waited {PATIENCE:?} for {what}; last: {error:#}")
+                bail!("waited {WAIT_TIMEOUT:?} for {what}; last error: {error:#}")
             }
-            Err(_) => sleep(PAUSE).await,
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Consumers: each acks what it gets and measures how long it was on its way.
+//! The consumer task of a load: acks each delivery and records its end-to-end latency.
 
 use crate::error::BenchError;
-use crate::latency::Latency;
-use crate::load::Tally;
+use crate::latency::LatencyHistogram;
+use crate::load::Counters;
 use crate::payload;
 use crate::target::{Consumer, Target};
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Consumes until `done` says so. The clock of the producers and of this task is the same, so that the way of a message is
-/// measured from one end to the other.
+/// Consumes until `done` is set, and returns the end-to-end latencies. Producers timestamp each payload with the time
+/// since `started`, so both ends use the same clock.
 pub(crate) async fn consume<T: Target>(
     mut consumer: T::Consumer,
     started: Instant,
-    tally: Arc<Tally>,
+    counters: Arc<Counters>,
     mut done: watch::Receiver<bool>,
-) -> Result<Latency, BenchError<T::Error>> {
-    let mut latency = Latency::new();
+) -> Result<LatencyHistogram, BenchError<T::Error>> {
+    let mut latency = LatencyHistogram::new();
     loop {
         let delivery = tokio::select! {
             biased;
@@ -27,11 +27,11 @@ pub(crate) async fn consume<T: Target>(
         };
         let Some(delivery) = delivery else { break };
         let delivery = delivery.map_err(BenchError::Consume)?;
-        let sent =
-            payload::sent(&delivery.payload).ok_or(BenchError::Foreign { bytes: delivery.payload.len() })?;
-        latency.record(started.elapsed().saturating_sub(sent));
+        let sent_at = payload::send_time(&delivery.payload)
+            .ok_or(BenchError::ForeignMessage { bytes: delivery.payload.len() })?;
+        latency.record(started.elapsed().saturating_sub(sent_at));
         if !delivery.redelivered {
-            tally.delivered.fetch_add(1, Ordering::Relaxed);
+            counters.delivered.fetch_add(1, Ordering::Relaxed);
         }
     }
     consumer.close().await;

@@ -1,48 +1,48 @@
-//! What may end a measurement.
+//! The errors that end a measurement.
 
 use std::error::Error;
 use thiserror::Error;
 
-/// Why there is no result; `E` is what the target's client fails with. A measurement in which something failed says nothing,
-/// so the first failure ends it.
+/// The reason why a measurement failed. `E` is the error type of the target's client. The first error ends the
+/// measurement, because its results would be meaningless.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BenchError<E: Error + 'static> {
-    /// The topics or the subscriptions could not be made.
+    /// The topics or subscriptions could not be created.
     #[error("cannot prepare the topic: {0}")]
     Prepare(#[source] E),
     /// A message was not confirmed.
     #[error("a message was not confirmed: {0}")]
     Publish(#[source] E),
-    /// A consumer ended.
-    #[error("a consumer ended: {0}")]
+    /// A consumer failed.
+    #[error("a consumer failed: {0}")]
     Consume(#[source] E),
-    /// Something was delivered that the load did not publish.
+    /// A consumer received a message that this load did not publish.
     #[error(
         "the subscription delivered a message of {bytes} bytes that this load did not publish: is the topic used by others?"
     )]
-    Foreign {
-        /// Its length.
+    ForeignMessage {
+        /// The size of the payload in bytes.
         bytes: usize,
     },
-    /// Confirms stopped coming.
+    /// The broker stopped confirming messages.
     #[error("{confirmed} messages were confirmed, then none for {waited_s} s")]
-    Silent {
-        /// How many were.
+    ConfirmsStalled {
+        /// The number of messages confirmed before the stall.
         confirmed: u64,
-        /// How long none was.
+        /// The duration of the stall in seconds.
         waited_s: u64,
     },
-    /// Deliveries stopped coming.
-    #[error("{delivered} of {due} messages were delivered, then nothing for {waited_s} s")]
-    Stuck {
-        /// How many came.
+    /// The broker stopped delivering messages.
+    #[error("{delivered} of {expected} messages were delivered, then nothing for {waited_s} s")]
+    DeliveriesStalled {
+        /// The number of messages delivered before the stall.
         delivered: u64,
-        /// How many were due.
-        due: u64,
-        /// How long nothing came.
+        /// The number of deliveries expected.
+        expected: u64,
+        /// The duration of the stall in seconds.
         waited_s: u64,
     },
     /// A task of the load was cancelled.
-    #[error("the load was stopped before its end")]
-    Stopped,
+    #[error("the load was cancelled before it finished")]
+    Cancelled,
 }

@@ -1,11 +1,12 @@
-//! A producer that nobody can slow down.
+//! The producer loop for [`Pace::Flood`](crate::Pace::Flood), which offers messages at a fixed rate and ignores
+//! backpressure. Messages that cannot be sent in time are skipped, not queued.
 
 use crate::error::BenchError;
-use crate::latency::Latency;
-use crate::load::{Tally, Until};
-use crate::payload::Payloads;
-use crate::producers::{Produced, Producing};
-use crate::report::Flood;
+use crate::latency::LatencyHistogram;
+use crate::load::{Counters, StopCondition};
+use crate::payload::PayloadBuilder;
+use crate::producers::{ProducerResult, ProducerTask};
+use crate::report::FloodStats;
 use crate::target::{Producer, Target};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,13 +14,13 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-/// A message that could not be sent for so long after it was due is given up: what is due is not a queue.
-const LATE: Duration = Duration::from_millis(100);
-/// The runtime's timers are no finer; what is due in between is sent at once.
-const REST: Duration = Duration::from_millis(1);
+/// A message that has not been sent this long after its scheduled time is skipped, so that no queue builds up.
+const LATENESS_MAX: Duration = Duration::from_millis(100);
+/// The resolution of Tokio's timers. Messages that are scheduled during one sleep are sent together.
+const SLEEP_MIN: Duration = Duration::from_millis(1);
 
-impl Flood {
-    pub(crate) fn plus(self, other: Self) -> Self {
+impl FloodStats {
+    pub(crate) fn merge(self, other: Self) -> Self {
         Self {
             offered: self.offered + other.offered,
             sent: self.sent + other.sent,
@@ -28,79 +29,83 @@ impl Flood {
     }
 }
 
-/// How many messages are due after so long.
-fn due(per_second: f64, elapsed: Duration) -> u64 {
+/// Returns the number of messages that are scheduled within `elapsed`.
+fn scheduled_count(per_second: f64, elapsed: Duration) -> u64 {
     let due = (per_second * elapsed.as_secs_f64()).floor();
-    // Far below 2^52, and not negative.
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "see above")]
-    let due = due as u64;
-    due
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 0 and 2^52")]
+    let count = due as u64;
+    count
 }
 
-impl<T: Target + 'static> Producing<T> {
-    /// Offers its part of a flood until the load says stop, and waits for what became of what it sent.
+impl<T: Target + 'static> ProducerTask<T> {
+    /// Offers this producer's share of `per_second` until the load ends, then waits for the outstanding confirms.
     pub(crate) async fn flood(
         mut self,
         per_second: u64,
-        tally: Arc<Tally>,
-    ) -> Result<Produced, BenchError<T::Error>> {
+        counters: Arc<Counters>,
+    ) -> Result<ProducerResult, BenchError<T::Error>> {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let begun = Instant::now();
-        let confirms = tokio::spawn(confirmed::<T>(receiver, tally));
-        // Rates of one producer need not be whole numbers.
+        let started_at = Instant::now();
+        let confirms = tokio::spawn(await_confirms::<T>(receiver, counters));
+        // One producer's share of the rate can be fractional.
         let rate = per_second as f64 / f64::from(self.load.producers.max(1));
-        let payloads = Payloads::new(self.load.message_bytes);
+        let payloads = PayloadBuilder::new(self.load.message_bytes);
         let subject = format!("{}.{}", self.load.subject, self.index);
         let topics = Arc::clone(&self.topics);
         let (mut handled, mut sent) = (0, 0);
-        while self.wants(handled, begun, Instant::now()) {
-            let elapsed = begun.elapsed();
-            // What the window had no room for, or the generator no time, is lost to the flood.
-            handled = due(rate, elapsed.saturating_sub(LATE)).max(handled);
-            if handled >= due(rate, elapsed) {
+        while self.should_send(handled, started_at, Instant::now()) {
+            let elapsed = started_at.elapsed();
+            // Skip messages that are overdue because the window was full or the generator was too slow.
+            handled = scheduled_count(rate, elapsed.saturating_sub(LATENESS_MAX)).max(handled);
+            if handled >= scheduled_count(rate, elapsed) {
                 let next =
-                    begun + Duration::from_secs_f64((handled + 1) as f64 / rate.max(f64::MIN_POSITIVE));
-                sleep_until(next.max(Instant::now() + REST)).await;
+                    started_at + Duration::from_secs_f64((handled + 1) as f64 / rate.max(f64::MIN_POSITIVE));
+                sleep_until(next.max(Instant::now() + SLEEP_MIN)).await;
                 continue;
             }
             let topic =
                 topics.iter().cycle().nth(usize::try_from(handled).unwrap_or_default() % topics.len().max(1));
-            let payload = payloads.stamped(self.started.elapsed());
-            let at = Instant::now();
-            let asked = self.producer.send(topic.map_or("", String::as_str), &subject, payload).await;
+            let payload = payloads.build(self.started.elapsed());
+            let sent_at = Instant::now();
+            let send_result = self.producer.send(topic.map_or("", String::as_str), &subject, payload).await;
             handled += 1;
             sent += 1;
-            // One that is refused at once has failed like any other.
-            let confirm = asked.ok();
-            if sender.send((at, confirm)).is_err() {
+            // A send that fails immediately is counted like a failed confirm.
+            let confirm = send_result.ok();
+            if sender.send((sent_at, confirm)).is_err() {
                 break;
             }
         }
         drop(sender);
-        let (failed, latency) = confirms.await.map_err(|_| BenchError::Stopped)?;
+        let (failed, latency) = confirms.await.map_err(|_| BenchError::Cancelled)?;
         let offered = match self.load.until {
-            Until::Elapsed(duration) => due(rate, duration),
-            Until::Messages(_) => handled,
+            StopCondition::Elapsed(duration) => scheduled_count(rate, duration),
+            StopCondition::Messages(_) => handled,
         };
-        let flood = Flood { offered, sent, failed };
-        Ok(Produced { confirmed: latency.count(), latency, took: begun.elapsed(), flood: Some(flood) })
+        let flood = FloodStats { offered, sent, failed };
+        Ok(ProducerResult {
+            confirmed: latency.count(),
+            latency,
+            elapsed: started_at.elapsed(),
+            flood: Some(flood),
+        })
     }
 }
 
-/// Failures, and how long the others took.
-async fn confirmed<T: Target>(
+/// Awaits each confirm. Returns the number of failed messages and the latencies of the confirmed ones.
+async fn await_confirms<T: Target>(
     mut sent: mpsc::UnboundedReceiver<(Instant, Option<<T::Producer as Producer>::Confirm>)>,
-    tally: Arc<Tally>,
-) -> (u64, Latency) {
-    let (mut latency, mut failed) = (Latency::new(), 0);
-    while let Some((at, confirm)) = sent.recv().await {
+    counters: Arc<Counters>,
+) -> (u64, LatencyHistogram) {
+    let (mut latency, mut failed) = (LatencyHistogram::new(), 0);
+    while let Some((sent_at, confirm)) = sent.recv().await {
         let confirmed = match confirm {
             Some(confirm) => confirm.await.is_ok(),
             None => false,
         };
         if confirmed {
-            latency.record(at.elapsed());
-            tally.confirmed.fetch_add(1, Ordering::Relaxed);
+            latency.record(sent_at.elapsed());
+            counters.confirmed.fetch_add(1, Ordering::Relaxed);
         } else {
             failed += 1;
         }
@@ -113,16 +118,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_due_grows_with_time_and_not_with_what_was_sent() {
-        assert_eq!(due(10.0, Duration::ZERO), 0);
-        assert_eq!(due(10.0, Duration::from_millis(99)), 0);
-        assert_eq!(due(10.0, Duration::from_millis(1_050)), 10);
-        assert_eq!(due(0.5, Duration::from_secs(4)), 2);
+    fn scheduled_count_depends_only_on_elapsed_time() {
+        assert_eq!(scheduled_count(10.0, Duration::ZERO), 0);
+        assert_eq!(scheduled_count(10.0, Duration::from_millis(99)), 0);
+        assert_eq!(scheduled_count(10.0, Duration::from_millis(1_050)), 10);
+        assert_eq!(scheduled_count(0.5, Duration::from_secs(4)), 2);
     }
 
     #[test]
-    fn floods_of_several_producers_add_up() {
-        let one = Flood { offered: 5, sent: 3, failed: 1 };
-        assert_eq!(one.plus(one), Flood { offered: 10, sent: 6, failed: 2 });
+    fn merge_adds_all_counts() {
+        let one = FloodStats { offered: 5, sent: 3, failed: 1 };
+        assert_eq!(one.merge(one), FloodStats { offered: 10, sent: 6, failed: 2 });
     }
 }

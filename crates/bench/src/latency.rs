@@ -1,60 +1,60 @@
-//! Latencies as a histogram: constant memory, three significant digits.
+//! A latency histogram with constant memory and three significant digits.
 
 use hdrhistogram::Histogram;
 use std::time::Duration;
 
-/// Microseconds; longer ones count as the longest.
+/// The largest recordable latency, 10 minutes. Larger values are clamped.
 const MICROS_MAX: u64 = 600_000_000;
 
-/// Distribution of durations from 1 µs to 10 min.
+/// A distribution of durations from 1 µs to 10 minutes.
 #[derive(Clone, Debug)]
-pub struct Latency(Option<Histogram<u64>>);
+pub struct LatencyHistogram(Option<Histogram<u64>>);
 
-impl Default for Latency {
+impl Default for LatencyHistogram {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Latency {
-    /// Nothing measured yet.
+impl LatencyHistogram {
+    /// Creates an empty histogram.
     #[must_use]
     pub fn new() -> Self {
-        // These bounds are valid, so there always is a histogram.
+        // The bounds are valid, so this is always `Some`.
         Self(Histogram::new_with_bounds(1, MICROS_MAX, 3).ok())
     }
 
-    /// One more.
-    pub fn record(&mut self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(MICROS_MAX);
+    /// Records one sample.
+    pub fn record(&mut self, latency: Duration) {
+        let micros = u64::try_from(latency.as_micros()).unwrap_or(MICROS_MAX);
         if let Some(histogram) = &mut self.0 {
             histogram.saturating_record(micros.max(1));
         }
     }
 
-    /// Adds what another one measured.
+    /// Adds all samples of `other`.
     pub fn merge(&mut self, other: &Self) {
         if let (Some(histogram), Some(other)) = (&mut self.0, &other.0) {
-            // Equal bounds always add up.
+            // Adding cannot fail, because both histograms have the same bounds.
             let _ = histogram.add(other);
         }
     }
 
-    /// How many were measured.
+    /// Returns the number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.as_ref().map_or(0, Histogram::len)
     }
 
-    /// The duration that a share (0 to 1) of all does not exceed; zero when nothing was measured.
+    /// Returns the latency at a quantile between 0 and 1, or zero if there are no samples.
     #[must_use]
-    pub fn quantile(&self, share: f64) -> Duration {
-        Duration::from_micros(self.0.as_ref().map_or(0, |h| h.value_at_quantile(share)))
+    pub fn quantile(&self, quantile: f64) -> Duration {
+        Duration::from_micros(self.0.as_ref().map_or(0, |h| h.value_at_quantile(quantile)))
     }
 
-    /// The longest.
+    /// Returns the largest sample.
     #[must_use]
-    pub fn longest(&self) -> Duration {
+    pub fn max(&self) -> Duration {
         Duration::from_micros(self.0.as_ref().map_or(0, Histogram::max))
     }
 }
@@ -64,10 +64,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_within_a_thousandth() {
-        let mut all = Latency::new();
+    fn quantiles_have_three_significant_digits() {
+        let mut all = LatencyHistogram::new();
         for part in [1..=500_u64, 501..=1000] {
-            let mut latency = Latency::new();
+            let mut latency = LatencyHistogram::new();
             part.for_each(|ms| latency.record(Duration::from_millis(ms)));
             all.merge(&latency);
         }
@@ -75,15 +75,15 @@ mod tests {
         let near = |got: Duration, ms: u64| got.as_secs_f64() / (ms as f64 / 1000.0) - 1.0;
         assert!(near(all.quantile(0.5), 500).abs() < 0.002, "{:?}", all.quantile(0.5));
         assert!(near(all.quantile(0.99), 990).abs() < 0.002);
-        assert!(near(all.longest(), 1000).abs() < 0.002);
+        assert!(near(all.max(), 1000).abs() < 0.002);
     }
 
     #[test]
-    fn what_is_too_long_counts_as_the_longest() {
-        let mut latency = Latency::new();
+    fn out_of_range_samples_are_clamped() {
+        let mut latency = LatencyHistogram::new();
         latency.record(Duration::from_secs(100_000));
         latency.record(Duration::ZERO);
         assert_eq!(latency.count(), 2);
-        assert!(latency.longest() >= Duration::from_secs(590));
+        assert!(latency.max() >= Duration::from_secs(590));
     }
 }

@@ -1,6 +1,8 @@
-//! One load for several brokers: publishers with a window or a pace, consumers that ack, and what they measured.
+//! A load generator that works with several brokers and measures their throughput and latency.
 //!
-//! `quorate bench` runs it against a Quorate cluster; the library knows neither processes nor terminals.
+//! A [`Load`] describes the producers and consumers, a [`Target`] adapts a broker's client library, and [`run`] returns
+//! a [`Report`]. `quorate bench` uses this library against a Quorate cluster. The library does not start processes or
+//! print anything; the `compare` binary in this crate does.
 
 mod consumers;
 mod error;
@@ -15,13 +17,13 @@ mod target;
 mod targets;
 
 pub use error::BenchError;
-pub use latency::Latency;
-pub use load::{Load, Progress, Until, run};
+pub use latency::LatencyHistogram;
+pub use load::{Load, Progress, StopCondition, run};
 pub use pace::{Pace, ticks};
-pub use report::{Flood, Quantiles, Report, Stage};
-pub use target::{Consumer, Delivered, Layout, Producer, Target};
+pub use report::{FloodStats, Quantiles, Report, StageStats};
+pub use target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 #[cfg(feature = "compare")]
-pub use targets::{FLOOR_FILE_BYTES, Floor, FloorError, FloorNode, serve};
+pub use targets::{FLOOR_FILE_BYTES, Floor, FloorConfig, FloorError, serve};
 #[cfg(feature = "compare")]
 pub use targets::{JetStream, JetStreamError, RabbitMq, RabbitMqError, RabbitMqKind};
 pub use targets::{Quorate, QuorateError};

@@ -1,12 +1,15 @@
-//! One measurement: prepare, run, wait for the last delivery, report.
+//! Defines a load and runs it: connects consumers and producers, publishes, waits for the last delivery and builds the
+//! report.
+//!
+//! A producer's *window* is the number of messages that it may have sent without having received their confirms.
 
 use crate::consumers::consume;
 use crate::error::BenchError;
-use crate::latency::Latency;
+use crate::latency::LatencyHistogram;
 use crate::pace::Pace;
 use crate::payload::BYTES_MIN;
-use crate::producers::{Produced, Producing};
-use crate::report::{Flood, Report, Stage};
+use crate::producers::{ProducerResult, ProducerTask};
+use crate::report::{FloodStats, Report, StageStats};
 use crate::target::{Layout, Target};
 use std::error::Error;
 use std::iter::repeat_n;
@@ -17,54 +20,55 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Progress is told, and the end looked for, so often.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often progress is reported and completion is checked.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Nothing delivered for so long although something is due: given up.
-const STUCK_AFTER: Duration = Duration::from_secs(30);
-/// Nothing confirmed for so long: given up. Longer than any client waits that gives up by itself, and can say why.
-const SILENT_AFTER: Duration = Duration::from_secs(60);
+/// The load fails if deliveries are outstanding and none arrives for this long.
+const DELIVERY_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The load fails if no confirm arrives for this long. Longer than the clients' own timeouts, whose errors are more
+/// informative.
+const CONFIRM_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// When the producers stop.
+/// The condition on which the producers stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Until {
-    /// After so long.
+pub enum StopCondition {
+    /// Stop after this duration.
     Elapsed(Duration),
-    /// After so many messages, over all producers.
+    /// Stop after this many messages, summed over all producers.
     Messages(u64),
 }
 
-/// What to do.
+/// The parameters of one measurement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Load {
-    /// Where to publish; created when it is not there. With several topics, the beginning of their names.
+    /// The name of the topic to publish to, or the prefix of the names if there are several topics.
     pub topic: String,
-    /// How many topics the messages go to in turn.
+    /// The number of topics. Each producer publishes to them round-robin.
     pub topics: u32,
-    /// First word of the subjects.
+    /// The first word of each message's subject.
     pub subject: String,
-    /// Publishers.
+    /// The number of producers.
     pub producers: u32,
-    /// Unconfirmed messages of each; 1: every message waits for the one before.
+    /// The maximum number of unconfirmed messages per producer. With 1, each message waits for the previous confirm.
     pub window: u32,
-    /// Bytes of a payload, at least 16.
+    /// The payload size in bytes. Values below 16 are raised to 16.
     pub message_bytes: usize,
-    /// How fast.
+    /// The publish rate.
     pub pace: Pace,
-    /// When to stop.
-    pub until: Until,
-    /// Subscriptions of each topic, each of which gets all messages.
+    /// When the producers stop.
+    pub until: StopCondition,
+    /// The number of subscriptions per topic. Each subscription receives all messages of its topic.
     pub subscriptions: u32,
-    /// Consumers of each subscription. 0: publish only.
+    /// The number of consumers per subscription. With 0, the load only publishes.
     pub consumers: u32,
-    /// What each may hold unsettled.
+    /// The maximum number of unsettled messages per consumer.
     pub credit: u32,
-    /// The consumers come when everything is published: they meet a backlog.
-    pub late: bool,
+    /// Whether consumers attach only after publishing has finished, so that they drain a backlog.
+    pub consume_after_publishing: bool,
 }
 
 impl Default for Load {
-    /// One producer with a window of 4,096 for ten seconds, and nobody who consumes.
+    /// One producer with a window of 4,096 that publishes for ten seconds, without consumers.
     fn default() -> Self {
         Self {
             topic: "bench".to_owned(),
@@ -73,18 +77,18 @@ impl Default for Load {
             producers: 1,
             window: 4096,
             message_bytes: 256,
-            pace: Pace::Closed,
-            until: Until::Elapsed(Duration::from_secs(10)),
+            pace: Pace::ClosedLoop,
+            until: StopCondition::Elapsed(Duration::from_secs(10)),
             subscriptions: 0,
             consumers: 0,
             credit: 10_000,
-            late: false,
+            consume_after_publishing: false,
         }
     }
 }
 
 impl Load {
-    /// The topics and subscriptions that it needs.
+    /// Returns the topics and subscriptions that the load needs.
     #[must_use]
     pub fn layout(&self) -> Layout {
         let numbered = |number| format!("{}-{number}", self.topic);
@@ -96,32 +100,34 @@ impl Load {
     }
 }
 
-/// How far a load is.
+/// The progress of a running load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Since the producers started; with late consumers, since these came.
+    /// The time since the producers started. Restarts from zero when consumers attach to drain a backlog.
     pub elapsed: Duration,
-    /// Messages confirmed.
+    /// The number of confirmed messages.
     pub confirmed: u64,
-    /// Messages delivered for the first time.
+    /// The number of deliveries, excluding redeliveries.
     pub delivered: u64,
 }
 
-/// The tasks that consume.
-type Consumers<E> = JoinSet<Result<Latency, BenchError<E>>>;
+/// The consumer tasks.
+type ConsumerTasks<E> = JoinSet<Result<LatencyHistogram, BenchError<E>>>;
 
-/// What the tasks count together.
+/// Counters shared by all producer and consumer tasks.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct Counters {
     pub(crate) confirmed: AtomicU64,
     pub(crate) delivered: AtomicU64,
 }
 
-/// Runs a load against a target that is prepared for its layout ([`Target::prepare`]). `progress` is told as soon as everything is connected and
-/// has published once, and then all the time.
+/// Runs a load against a target. Call [`Target::prepare`] with the load's layout first.
+///
+/// `progress` is first called when all clients are connected and each producer has published one warm-up message per
+/// topic, and then every 100 ms.
 ///
 /// # Errors
-/// [`BenchError`]: the first failure ends the measurement.
+/// Returns the first error of any producer or consumer, or an error if confirms or deliveries stall.
 pub async fn run<T: Target + 'static>(
     target: &T,
     load: &Load,
@@ -131,106 +137,111 @@ pub async fn run<T: Target + 'static>(
     load.message_bytes = load.message_bytes.max(BYTES_MIN);
     load.producers = load.producers.max(1);
     let (layout, load) = (load.layout(), Arc::new(load));
-    let tally = Arc::new(Tally::default());
+    let counters = Arc::new(Counters::default());
     let started = Instant::now();
     let (done, finished) = watch::channel(false);
     let mut consumers = JoinSet::new();
-    let shared = (started, Arc::clone(&tally), finished);
-    if !load.late {
-        attach(target, &load, &shared, &mut consumers).await?;
+    let shared = (started, Arc::clone(&counters), finished);
+    if !load.consume_after_publishing {
+        spawn_consumers(target, &load, &shared, &mut consumers).await?;
     }
     let topics: Arc<[String]> = layout.topics.into();
-    let mut warming = JoinSet::new();
+    let mut warm_ups = JoinSet::new();
     for index in 0..load.producers {
         let producer = target.producer(index, load.window).await.map_err(BenchError::Publish)?;
         let (load, topics) = (Arc::clone(&load), Arc::clone(&topics));
-        warming.spawn(Producing::<T> { producer, load, topics, index, started }.begin(Arc::clone(&tally)));
+        warm_ups.spawn(
+            ProducerTask::<T> { producer, load, topics, index, started }.warm_up(Arc::clone(&counters)),
+        );
     }
-    let mut producing = Vec::new();
-    while let Some(one) = warming.join_next().await {
-        producing.push(one.map_err(|_| BenchError::Stopped)??);
+    let mut producer_tasks = Vec::new();
+    while let Some(joined) = warm_ups.join_next().await {
+        producer_tasks.push(joined.map_err(|_| BenchError::Cancelled)??);
     }
     progress(Progress::default());
-    let mut watching = Watch::new(&tally, &mut progress);
+    let mut monitor = Monitor::new(&counters, &mut progress);
     let mut producers = JoinSet::new();
-    for one in producing {
-        producers.spawn(one.run(Arc::clone(&tally)));
+    for task in producer_tasks {
+        producers.spawn(task.run(Arc::clone(&counters)));
     }
-    let produced = watching.until_produced(&mut producers, &mut consumers).await?;
-    if load.late {
-        watching.begun = Instant::now();
-        attach(target, &load, &shared, &mut consumers).await?;
+    let produced = monitor.wait_for_producers(&mut producers, &mut consumers).await?;
+    if load.consume_after_publishing {
+        monitor.started_at = Instant::now();
+        spawn_consumers(target, &load, &shared, &mut consumers).await?;
     }
     if load.consumers > 0 {
-        watching.until_delivered(&mut consumers, load.subscriptions).await?;
+        monitor.wait_for_deliveries(&mut consumers, load.subscriptions).await?;
     }
-    let took = watching.begun.elapsed();
-    // Nobody listens when there is no consumer.
+    let elapsed = monitor.started_at.elapsed();
+    // Without consumers, the channel may have no receiver.
     let _ = done.send(true);
-    let delivered = collect(consumers).await?;
-    Ok(report(&load, &produced, delivered, took))
+    let delivered = merge_latencies(consumers).await?;
+    Ok(build_report(&load, &produced, delivered, elapsed))
 }
 
-/// Connects all consumers and lets them consume.
-async fn attach<T: Target + 'static>(
+/// Connects all consumers and spawns a task for each.
+async fn spawn_consumers<T: Target + 'static>(
     target: &T,
     load: &Load,
-    (started, tally, finished): &(Instant, Arc<Tally>, watch::Receiver<bool>),
-    to: &mut Consumers<T::Error>,
+    (started, counters, finished): &(Instant, Arc<Counters>, watch::Receiver<bool>),
+    tasks: &mut ConsumerTasks<T::Error>,
 ) -> Result<(), BenchError<T::Error>> {
     let subscriptions = load.layout();
-    let consumers = subscriptions.all().flat_map(|s| repeat_n(s, load.consumers as usize));
+    let consumers = subscriptions.all_subscriptions().flat_map(|s| repeat_n(s, load.consumers as usize));
     for (index, subscription) in (0..).zip(consumers) {
         let consumer =
             target.consumer(&subscription, index, load.credit).await.map_err(BenchError::Consume)?;
-        to.spawn(consume::<T>(consumer, *started, Arc::clone(tally), finished.clone()));
+        tasks.spawn(consume::<T>(consumer, *started, Arc::clone(counters), finished.clone()));
     }
     Ok(())
 }
 
-/// Looks at the tally until a stage is over, and at the tasks for the first failure.
-struct Watch<'a, P> {
-    begun: Instant,
-    tally: &'a Tally,
+/// Polls the counters until publishing or delivery is complete, reports progress, and checks the tasks for errors.
+struct Monitor<'a, P> {
+    started_at: Instant,
+    counters: &'a Counters,
     progress: &'a mut P,
     ticks: tokio::time::Interval,
 }
 
-impl<'a, P: FnMut(Progress)> Watch<'a, P> {
-    fn new(tally: &'a Tally, progress: &'a mut P) -> Self {
-        let mut ticks = interval(LOOK_EVERY);
+impl<'a, P: FnMut(Progress)> Monitor<'a, P> {
+    fn new(counters: &'a Counters, progress: &'a mut P) -> Self {
+        let mut ticks = interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { begun: Instant::now(), tally, progress, ticks }
+        Self { started_at: Instant::now(), counters, progress, ticks }
     }
 
     async fn tick(&mut self) -> Progress {
         self.ticks.tick().await;
         let now = Progress {
-            elapsed: self.begun.elapsed(),
-            confirmed: self.tally.confirmed.load(Ordering::Relaxed),
-            delivered: self.tally.delivered.load(Ordering::Relaxed),
+            elapsed: self.started_at.elapsed(),
+            confirmed: self.counters.confirmed.load(Ordering::Relaxed),
+            delivered: self.counters.delivered.load(Ordering::Relaxed),
         };
         (self.progress)(now);
         now
     }
 
-    async fn until_produced<E: Error + 'static>(
+    async fn wait_for_producers<E: Error + 'static>(
         &mut self,
-        producers: &mut JoinSet<Result<Produced, BenchError<E>>>,
-        consumers: &mut Consumers<E>,
-    ) -> Result<Vec<Produced>, BenchError<E>> {
+        producers: &mut JoinSet<Result<ProducerResult, BenchError<E>>>,
+        consumers: &mut ConsumerTasks<E>,
+    ) -> Result<Vec<ProducerResult>, BenchError<E>> {
         let mut produced = Vec::new();
-        let mut count = Growing::new();
+        let mut stall_detector = StallDetector::new();
         while !producers.is_empty() {
-            failure(consumers)?;
-            let confirmed = self.tally.confirmed.load(Ordering::Relaxed);
-            if count.stands_still(confirmed) > SILENT_AFTER {
-                return Err(BenchError::Silent { confirmed, waited_s: SILENT_AFTER.as_secs() });
+            check_consumers(consumers)?;
+            let confirmed = self.counters.confirmed.load(Ordering::Relaxed);
+            if stall_detector.unchanged_for(confirmed) > CONFIRM_STALL_TIMEOUT {
+                return Err(BenchError::ConfirmsStalled {
+                    confirmed,
+                    waited_s: CONFIRM_STALL_TIMEOUT.as_secs(),
+                });
             }
             tokio::select! {
                 biased;
                 ended = producers.join_next() => match ended {
-                    Some(one) => produced.push(one.map_err(|_| BenchError::Stopped)??),
+                    Some(joined) => produced.push(joined.map_err(|_| BenchError::Cancelled)??),
                     None => break,
                 },
                 _ = self.tick() => {}
@@ -239,76 +250,87 @@ impl<'a, P: FnMut(Progress)> Watch<'a, P> {
         Ok(produced)
     }
 
-    async fn until_delivered<E: Error + 'static>(
+    async fn wait_for_deliveries<E: Error + 'static>(
         &mut self,
-        consumers: &mut Consumers<E>,
+        consumers: &mut ConsumerTasks<E>,
         subscriptions: u32,
     ) -> Result<(), BenchError<E>> {
-        let mut count = Growing::new();
+        let mut stall_detector = StallDetector::new();
         loop {
-            failure(consumers)?;
+            check_consumers(consumers)?;
             let now = self.tick().await;
-            let due = now.confirmed * u64::from(subscriptions);
-            if now.delivered >= due {
+            let expected = now.confirmed * u64::from(subscriptions);
+            if now.delivered >= expected {
                 return Ok(());
             }
-            if count.stands_still(now.delivered) > STUCK_AFTER {
+            if stall_detector.unchanged_for(now.delivered) > DELIVERY_STALL_TIMEOUT {
                 let delivered = now.delivered;
-                return Err(BenchError::Stuck { delivered, due, waited_s: STUCK_AFTER.as_secs() });
+                return Err(BenchError::DeliveriesStalled {
+                    delivered,
+                    expected,
+                    waited_s: DELIVERY_STALL_TIMEOUT.as_secs(),
+                });
             }
         }
     }
 }
 
-/// A count that should grow.
-struct Growing {
+/// Detects that a counter has stopped increasing.
+struct StallDetector {
     last: u64,
     since: Instant,
 }
 
-impl Growing {
+impl StallDetector {
     fn new() -> Self {
         Self { last: 0, since: Instant::now() }
     }
 
-    /// For how long it has been what it is now.
-    fn stands_still(&mut self, now: u64) -> Duration {
-        if now != self.last {
-            *self = Self { last: now, since: Instant::now() };
+    /// Records the counter's current value and returns how long it has been unchanged.
+    fn unchanged_for(&mut self, value: u64) -> Duration {
+        if value != self.last {
+            *self = Self { last: value, since: Instant::now() };
         }
         self.since.elapsed()
     }
 }
 
-/// A consumer that ended by itself ended in failure.
-fn failure<E: Error + 'static>(consumers: &mut Consumers<E>) -> Result<(), BenchError<E>> {
+/// Returns an error if a consumer task has exited. Consumers must run until the load stops them.
+fn check_consumers<E: Error + 'static>(consumers: &mut ConsumerTasks<E>) -> Result<(), BenchError<E>> {
     match consumers.try_join_next() {
         None => Ok(()),
-        Some(ended) => ended.map_err(|_| BenchError::Stopped)?.and(Err(BenchError::Stopped)),
+        Some(joined) => joined.map_err(|_| BenchError::Cancelled)?.and(Err(BenchError::Cancelled)),
     }
 }
 
-async fn collect<E: Error + 'static>(mut consumers: Consumers<E>) -> Result<Latency, BenchError<E>> {
-    let mut all = Latency::new();
-    while let Some(ended) = consumers.join_next().await {
-        all.merge(&ended.map_err(|_| BenchError::Stopped)??);
+async fn merge_latencies<E: Error + 'static>(
+    mut consumers: ConsumerTasks<E>,
+) -> Result<LatencyHistogram, BenchError<E>> {
+    let mut all = LatencyHistogram::new();
+    while let Some(joined) = consumers.join_next().await {
+        all.merge(&joined.map_err(|_| BenchError::Cancelled)??);
     }
     Ok(all)
 }
 
-fn report(load: &Load, produced: &[Produced], delivered: Latency, took: Duration) -> Report {
-    let mut latency = Latency::new();
+fn build_report(
+    load: &Load,
+    produced: &[ProducerResult],
+    delivered: LatencyHistogram,
+    elapsed: Duration,
+) -> Report {
+    let mut latency = LatencyHistogram::new();
     produced.iter().for_each(|p| latency.merge(&p.latency));
     let confirmed = produced.iter().map(|p| p.confirmed).sum();
-    let publishing = produced.iter().map(|p| p.took).max().unwrap_or_default();
-    let flood = produced.iter().filter_map(|p| p.flood).reduce(Flood::plus);
+    let publishing = produced.iter().map(|p| p.elapsed).max().unwrap_or_default();
+    let flood = produced.iter().filter_map(|p| p.flood).reduce(FloodStats::merge);
     Report {
         flood,
         producers: load.producers,
         window: load.window,
         message_bytes: load.message_bytes,
-        publish: Stage::new(confirmed, load.message_bytes, publishing, &latency),
+        publish: StageStats::new(confirmed, load.message_bytes, publishing, &latency),
         deliver: (load.consumers > 0)
-            .then(|| Stage::new(delivered.count(), load.message_bytes, took, &delivered)),
+            .then(|| StageStats::new(delivered.count(), load.message_bytes, elapsed, &delivered)),
     }
 }

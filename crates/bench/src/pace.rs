@@ -1,4 +1,4 @@
-//! When messages are due.
+//! Publish rates, and the timer that schedules messages at a fixed rate.
 
 use std::thread;
 use std::time::Duration;
@@ -8,51 +8,48 @@ use tokio::time::Instant;
 /// How fast a load publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// As fast as the windows allow: what is measured is the throughput.
-    Closed,
-    /// So many messages a second over all producers, whether or not the broker keeps up: what is measured is the latency, from
-    /// the moment at which a message was due, so that a stall counts for all the messages that it held up
-    /// ("coordinated omission").
-    Open {
-        /// Messages a second.
+    /// Closed loop: publish as fast as the windows allow. Measures throughput.
+    ClosedLoop,
+    /// Open loop: publish at a fixed rate, whether or not the broker keeps up. Measures latency from each message's
+    /// scheduled time, so that a stall counts for every message that it delays. This avoids coordinated omission.
+    OpenLoop {
+        /// Messages per second, summed over all producers.
         per_second: u32,
     },
-    /// So many messages a second over all producers, as from publishers that nobody can slow down: one that is due while the window is
-    /// full, or that the generator is too late for, is given up and never sent, and one that fails is counted. What is measured is
-    /// how much gets through.
+    /// Offer messages at a fixed rate and ignore backpressure. Measures throughput under overload. A message is skipped
+    /// if it cannot be sent in time, because the window is full or the generator is too slow. Failed messages are
+    /// counted and do not end the load.
     Flood {
-        /// Messages a second.
+        /// Messages per second, summed over all producers.
         per_second: u64,
     },
 }
 
-/// Tells when each message of one producer is due, from a thread of its own: the runtime's timers are too coarse, and wait
-/// for the load that they are to drive.
+/// Returns a channel that yields the scheduled time of each message when that time is reached.
 ///
-/// The first is due `offset` after `begun`, each further one a `period` later, as long as `until` wants the one of this number
-/// at this time. Ends when the receiver is dropped.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "this thread is the clock: there is nothing that it could wait for but time"
-)]
+/// The first message is scheduled `offset` after the start time, and each further one a `period` later. The schedule
+/// ends when the predicate returns false for a message's number and time, or when the receiver is dropped.
+///
+/// The timer runs on its own thread, because Tokio's timers are too coarse and are delayed by the load itself.
+#[expect(clippy::disallowed_methods, reason = "this thread is a timer, so it has no condition to wait for")]
 pub fn ticks(
     period: Duration,
     offset: Duration,
-    begun: Instant,
-    until: impl Fn(u64, Instant) -> bool + Send + 'static,
+    start: Instant,
+    should_continue: impl Fn(u64, Instant) -> bool + Send + 'static,
 ) -> mpsc::UnboundedReceiver<Instant> {
     let (sender, receiver) = mpsc::unbounded_channel();
     thread::spawn(move || {
-        let mut due = begun + offset;
+        let mut due = start + offset;
         for count in 0.. {
-            if !until(count, due) {
+            if !should_continue(count, due) {
                 return;
             }
-            let early = due.saturating_duration_since(Instant::now());
-            if !early.is_zero() {
-                thread::sleep(early);
+            let wait = due.saturating_duration_since(Instant::now());
+            if !wait.is_zero() {
+                thread::sleep(wait);
             }
-            // Closed when the producer failed.
+            // The receiver is dropped when the producer fails.
             if sender.send(due).is_err() {
                 return;
             }
@@ -67,17 +64,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn ticks_are_a_period_apart_and_end() {
-        let begun = Instant::now();
+    async fn ticks_follow_the_schedule_and_stop() {
+        let start = Instant::now();
         let period = Duration::from_micros(500);
-        let mut ticks = ticks(period, Duration::from_micros(100), begun, |count, _| count < 20);
+        let mut ticks = ticks(period, Duration::from_micros(100), start, |count, _| count < 20);
         let mut all = Vec::new();
         while let Some(due) = ticks.recv().await {
-            assert!(Instant::now() >= due, "told before it was due");
+            assert!(Instant::now() >= due, "tick arrived before its scheduled time");
             all.push(due);
         }
         assert_eq!(all.len(), 20);
         assert!(all.windows(2).all(|pair| pair[1] - pair[0] == period));
-        assert_eq!(all[0] - begun, Duration::from_micros(100));
+        assert_eq!(all[0] - start, Duration::from_micros(100));
     }
 }

@@ -1,75 +1,75 @@
-//! What was measured.
+//! The results of a load. The field names are part of the JSON output and of `benchmarks.json`.
 
-use crate::latency::Latency;
+use crate::latency::LatencyHistogram;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The result of a load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// Publishers.
+    /// The number of producers.
     pub producers: u32,
-    /// Unconfirmed messages of each.
+    /// The maximum number of unconfirmed messages per producer.
     pub window: u32,
-    /// Bytes of a payload.
+    /// The payload size in bytes.
     pub message_bytes: usize,
-    /// Of a flood: what became of all that was offered.
+    /// Set only for [`Pace::Flood`](crate::Pace::Flood).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub flood: Option<Flood>,
-    /// Until the confirm.
-    pub publish: Stage,
-    /// Until the consumer; absent without consumers.
+    pub flood: Option<FloodStats>,
+    /// Throughput of confirms, and latency from send to confirm.
+    pub publish: StageStats,
+    /// Throughput of deliveries, and latency from send to delivery. `None` if the load has no consumers.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub deliver: Option<Stage>,
+    pub deliver: Option<StageStats>,
 }
 
-/// What became of all that was offered to a broker that cannot take it.
+/// Message counts of a load that offers more than the broker can accept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Flood {
-    /// Messages that were due.
+pub struct FloodStats {
+    /// The number of scheduled messages.
     pub offered: u64,
-    /// Of these, messages that were sent: for the others there was no room in the windows.
+    /// The number of scheduled messages that were sent. The others were skipped because they could not be sent in time.
     pub sent: u64,
-    /// Of these, messages that were not confirmed, or not in time.
+    /// The number of sent messages that were refused or timed out.
     pub failed: u64,
 }
 
-/// One end of the way.
+/// Throughput and latency of either publishing or delivery.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Stage {
-    /// How many.
+pub struct StageStats {
+    /// The number of messages.
     pub messages: u64,
-    /// In what time.
+    /// The duration of the measurement.
     pub seconds: f64,
-    /// Messages a second.
+    /// Throughput in messages per second.
     pub messages_per_second: f64,
-    /// Payload, in millions of bytes a second.
+    /// Payload throughput in millions of bytes per second.
     pub megabytes_per_second: f64,
-    /// How long it took, from the call that sent it.
+    /// Latency, measured from each message's send time.
     pub latency_ms: Quantiles,
 }
 
 /// Latencies in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Quantiles {
-    /// Half of all take no longer.
+    /// The median.
     pub p50: f64,
-    /// 99 of 100 take no longer.
+    /// The 99th percentile.
     pub p99: f64,
-    /// 999 of 1,000 take no longer.
+    /// The 99.9th percentile.
     #[serde(rename = "p99.9")]
     pub p999: f64,
-    /// The longest.
+    /// The maximum.
     pub max: f64,
 }
 
-impl Stage {
-    /// Rates and quantiles of so many messages of this size in this time.
+impl StageStats {
+    /// Computes throughput and latency quantiles from a message count, the payload size and the elapsed time.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "rates are shown with three digits")]
-    pub fn new(messages: u64, message_bytes: usize, took: Duration, latency: &Latency) -> Self {
-        // A run too short to be measured has no rate, rather than an infinite one.
-        let seconds = took.as_secs_f64();
+    pub fn new(messages: u64, message_bytes: usize, elapsed: Duration, latency: &LatencyHistogram) -> Self {
+        // Report a rate of zero, not infinity, if no time has elapsed.
+        let seconds = elapsed.as_secs_f64();
         let rate = if seconds > 0.0 { messages as f64 / seconds } else { 0.0 };
         let ms = |d: Duration| d.as_secs_f64() * 1000.0;
         Self {
@@ -81,7 +81,7 @@ impl Stage {
                 p50: ms(latency.quantile(0.5)),
                 p99: ms(latency.quantile(0.99)),
                 p999: ms(latency.quantile(0.999)),
-                max: ms(latency.longest()),
+                max: ms(latency.max()),
             },
         }
     }
@@ -92,11 +92,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_follow_from_count_and_time() {
-        let stage = Stage::new(1_000, 256, Duration::from_secs(2), &Latency::new());
+    fn rates_are_computed_from_count_and_duration() {
+        let stage = StageStats::new(1_000, 256, Duration::from_secs(2), &LatencyHistogram::new());
         assert!((stage.messages_per_second - 500.0).abs() < 1e-9);
         assert!((stage.megabytes_per_second - 0.128).abs() < 1e-9);
-        let none = Stage::new(0, 256, Duration::ZERO, &Latency::new());
+        let none = StageStats::new(0, 256, Duration::ZERO, &LatencyHistogram::new());
         assert!(none.messages_per_second.abs() < f64::EPSILON);
     }
 }

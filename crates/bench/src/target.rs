@@ -1,28 +1,28 @@
-//! The seam to what is measured: one load for every broker.
+//! The traits that a broker's client implements so that the same load can run against any broker.
 
 use bytes::Bytes;
 use std::error::Error;
 use std::future::Future;
 
-/// A broker that confirms what it has stored and delivers it.
+/// A broker under test: it confirms the messages that it has stored and delivers them to consumers.
 pub trait Target: Send + Sync {
-    /// What its client may fail with.
+    /// The error type of the broker's client.
     type Error: Error + Send + Sync + 'static;
-    /// Its publishers.
+    /// A connection that publishes.
     type Producer: Producer<Error = Self::Error>;
-    /// Its consumers.
+    /// A connection that consumes.
     type Consumer: Consumer<Error = Self::Error>;
 
-    /// Makes the topics and their subscriptions.
+    /// Creates the topics and their subscriptions.
     ///
     /// # Errors
-    /// What the broker says.
+    /// Returns the client's error.
     fn prepare(&self, layout: &Layout) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Connects a publisher that lets `window` messages be unconfirmed at once.
+    /// Connects a producer that may have up to `window` unconfirmed messages.
     ///
     /// # Errors
-    /// What the broker says.
+    /// Returns the client's error.
     fn producer(
         &self,
         index: u32,
@@ -32,7 +32,7 @@ pub trait Target: Send + Sync {
     /// Connects a consumer that may hold `credit` messages unsettled.
     ///
     /// # Errors
-    /// What the broker says.
+    /// Returns the client's error.
     fn consumer(
         &self,
         subscription: &str,
@@ -40,24 +40,24 @@ pub trait Target: Send + Sync {
         credit: u32,
     ) -> impl Future<Output = Result<Self::Consumer, Self::Error>> + Send;
 
-    /// Deletes what [`Target::prepare`] made, with all messages.
+    /// Deletes the topics and subscriptions that [`Target::prepare`] created, including their messages.
     ///
     /// # Errors
-    /// What the broker says.
+    /// Returns the client's error.
     fn remove(&self, layout: &Layout) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
 /// One connection that publishes.
 pub trait Producer: Send + 'static {
-    /// As of its target.
+    /// The error type of the broker's client.
     type Error;
     /// Resolves once the message is confirmed.
     type Confirm: Future<Output = Result<(), Self::Error>> + Send + 'static;
 
-    /// Sends a message, waiting for room in the window.
+    /// Sends a message. Waits first if the window is full.
     ///
     /// # Errors
-    /// What the broker says.
+    /// Returns the client's error.
     fn send(
         &mut self,
         topic: &str,
@@ -68,46 +68,47 @@ pub trait Producer: Send + 'static {
 
 /// One connection that consumes.
 pub trait Consumer: Send + 'static {
-    /// As of its target.
+    /// The error type of the broker's client.
     type Error;
 
-    /// The next delivery, acked: the ack is sent, not awaited. `None` at the end. Dropping the future loses no delivery,
-    /// but perhaps an ack.
+    /// Receives the next delivery and acks it without waiting for the result. Returns `None` when the stream has ended.
+    ///
+    /// Cancelling the future does not lose a delivery, but may lose an ack.
     ///
     /// # Errors
-    /// What the broker says.
-    fn next(&mut self) -> impl Future<Output = Option<Result<Delivered, Self::Error>>> + Send;
+    /// Returns the client's error.
+    fn next(&mut self) -> impl Future<Output = Option<Result<DeliveredMessage, Self::Error>>> + Send;
 
-    /// Ends it in good order: what was acked stays acked.
+    /// Sends the pending acks and closes the consumer.
     fn close(self) -> impl Future<Output = ()> + Send;
 }
 
-/// What came.
+/// A delivered message.
 #[derive(Clone, Debug)]
-pub struct Delivered {
-    /// As published.
+pub struct DeliveredMessage {
+    /// The payload as it was published.
     pub payload: Bytes,
-    /// The broker says that it may have been delivered before.
+    /// Whether the broker marked the message as possibly delivered before.
     pub redelivered: bool,
 }
 
-/// Topics and the subscriptions of each.
+/// The topics and subscriptions that a load uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// Their names.
+    /// The topic names.
     pub topics: Vec<String>,
-    /// How many subscriptions each has; every one gets all its messages.
+    /// The number of subscriptions per topic. Each subscription receives all messages of its topic.
     pub subscriptions: u32,
 }
 
 impl Layout {
-    /// Names of a topic's subscriptions.
+    /// Returns the names of a topic's subscriptions: `TOPIC.1`, `TOPIC.2` and so on.
     pub fn subscriptions<'a>(&self, topic: &'a str) -> impl Iterator<Item = String> + use<'a> {
         (1..=self.subscriptions).map(move |number| format!("{topic}.{number}"))
     }
 
-    /// Names of all subscriptions.
-    pub fn all(&self) -> impl Iterator<Item = String> + '_ {
+    /// Returns the names of the subscriptions of all topics.
+    pub fn all_subscriptions(&self) -> impl Iterator<Item = String> + '_ {
         self.topics.iter().flat_map(|topic| self.subscriptions(topic))
     }
 }

@@ -74,8 +74,9 @@ impl AccessArgs {
     pub(crate) fn options(&self) -> Result<ClientOptions, Failure> {
         let mut options = ClientOptions { insecure: self.insecure, ..ClientOptions::default() };
         if let Some(ca) = &self.ca {
-            let own = self.cert.clone().zip(self.cert_key.clone()).map(|(cert, key)| KeyFiles { cert, key });
-            options.tls = Some(ClientTls::new(ClientFiles { ca: ca.clone(), own })?);
+            let identity =
+                self.cert.clone().zip(self.cert_key.clone()).map(|(cert, key)| KeyFiles { cert, key });
+            options.tls = Some(ClientTls::new(ClientFiles { ca: ca.clone(), identity })?);
         }
         let invalid = |error: CredentialsError| Failure::Usage(error.to_string());
         if let (Some(user), Some(file)) = (&self.user, &self.password_file) {
@@ -104,10 +105,10 @@ impl AccessArgs {
     }
 }
 
-/// A cluster, and how it is reached.
+/// The addresses of a cluster, and the TLS settings and credentials for connecting to it.
 #[derive(Clone, Debug)]
-pub(crate) struct Reach {
-    /// Addresses of its nodes.
+pub(crate) struct ClusterTarget {
+    /// Client addresses of the nodes.
     pub(crate) nodes: Vec<String>,
     /// Options for clients in this process.
     pub(crate) options: ClientOptions,
@@ -115,19 +116,19 @@ pub(crate) struct Reach {
     pub(crate) arguments: Vec<String>,
 }
 
-impl Reach {
-    /// A cluster that is reached with these certificates and credentials.
+impl ClusterTarget {
+    /// Creates a target that uses the certificates and credentials in `access`.
     pub(crate) fn new(nodes: Vec<String>, access: &AccessArgs) -> Result<Self, Failure> {
         Ok(Self { nodes, options: access.options()?, arguments: access.arguments() })
     }
 
-    /// A local cluster without TLS or authentication.
-    pub(crate) fn open(nodes: Vec<String>) -> Self {
+    /// Creates a target for a local cluster without TLS or authentication.
+    pub(crate) fn without_auth(nodes: Vec<String>) -> Self {
         Self { nodes, options: ClientOptions::default(), arguments: Vec::new() }
     }
 
-    /// The same settings for a single node.
-    pub(crate) fn of(&self, node: &str) -> Self {
+    /// Returns a copy of this target that connects only to `node`.
+    pub(crate) fn for_node(&self, node: &str) -> Self {
         Self { nodes: vec![node.to_owned()], ..self.clone() }
     }
 }

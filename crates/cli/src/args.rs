@@ -2,7 +2,7 @@
 
 use crate::access::AccessArgs;
 use crate::commands::{
-    backup, bench, cluster, completion, consume, dead_letters, dev, export, health, import, moving,
+    backup, bench, cluster, completion, consume, dead_letters, dev, export, health, import, move_messages,
     namespace, producer, profile, prove, publish, quota, read, request, restore, role, serve, subscription,
     token, top, topic, user,
 };
@@ -63,7 +63,7 @@ pub(crate) enum Command {
     /// Print and ack the messages of a subscription.
     Consume(consume::ConsumeArgs),
     /// Move messages from a subscription to a topic, exactly once.
-    Move(moving::MoveArgs),
+    Move(move_messages::MoveArgs),
     /// Deliver the dead letters of a subscription again.
     Redrive(dead_letters::RedriveArgs),
     /// Delete the dead letters of a subscription.
@@ -88,7 +88,7 @@ pub(crate) enum Command {
     Prove(prove::ProveArgs),
 }
 
-/// How to reach a cluster.
+/// The common options for connecting to a cluster.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClientArgs {
     /// Addresses of nodes; one reachable node is enough.
@@ -108,7 +108,7 @@ pub(crate) struct ClientArgs {
     /// Use only this shard of the namespace, counted from 0 [default: all].
     #[arg(long, value_name = "N", help_heading = COMMON_OPTIONS)]
     pub(crate) shard: Option<u32>,
-    /// How long to try before giving up.
+    /// How long to retry before the command fails.
     #[arg(long, value_name = "DURATION", env = "QUORATE_TIMEOUT", default_value = "15s",
           value_parser = humantime::parse_duration, help_heading = COMMON_OPTIONS)]
     pub(crate) timeout: Duration,
@@ -127,12 +127,12 @@ mod tests {
     }
 
     #[test]
-    fn every_command_and_argument_is_explained() {
+    fn every_command_and_argument_has_help() {
         fn check(command: &clap::Command, path: &str) {
             let path = format!("{path} {}", command.get_name());
-            assert!(command.get_about().is_some(), "{path} is not explained");
+            assert!(command.get_about().is_some(), "{path} has no help text");
             for argument in command.get_arguments().filter(|a| !a.is_hide_set()) {
-                assert!(argument.get_help().is_some(), "{path}: {} is not explained", argument.get_id());
+                assert!(argument.get_help().is_some(), "{path}: {} has no help text", argument.get_id());
             }
             command.get_subcommands().for_each(|c| check(c, &path));
         }

@@ -1,4 +1,4 @@
-//! Everything that ends a command, with its stable code and its exit status.
+//! The errors that end a command. Each error has a stable code for scripts and an exit status.
 
 use crate::config::ConfigFailure;
 use quorate_bench::{BenchError, QuorateError};
@@ -13,16 +13,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use thiserror::Error;
 
-/// Exit status; explained by `quorate options`.
+/// The exit status of the process. `quorate options` explains each value to users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    Done = 0,
+    Success = 0,
     Refused = 1,
     Usage = 2,
     Retryable = 3,
     CannotStart = 4,
     StorageFailed = 5,
-    Machine = 6,
+    LocalFailure = 6,
 }
 
 impl From<Exit> for ExitCode {
@@ -36,7 +36,7 @@ impl From<Exit> for ExitCode {
 pub(crate) enum Failure {
     #[error("{}", .0.message)]
     Refused(Refusal),
-    #[error("gave up after {after:?}, having asked {nodes}; last: {last}")]
+    #[error("timed out after {after:?} (tried {nodes}); last error: {last}")]
     TimedOut { after: std::time::Duration, nodes: String, last: Refusal },
     #[error("{0}")]
     Nodes(ConnectError),
@@ -48,9 +48,9 @@ pub(crate) enum Failure {
     NotConfirmed(PublishError),
     #[error(transparent)]
     NoReply(RequestError),
-    #[error("{unsettled} of {printed} messages are not known to be settled and may be delivered again")]
+    #[error("{unsettled} of {printed} messages were not confirmed as settled and may be delivered again")]
     NotSettled { unsettled: u64, printed: u64 },
-    #[error("position {position} of the subscription is not a readable message; it stays unsettled")]
+    #[error("the message at position {position} of the subscription cannot be decoded; it stays unsettled")]
     Malformed { position: u64 },
     #[error(transparent)]
     Config(#[from] ConfigFailure),
@@ -86,31 +86,31 @@ pub(crate) enum Failure {
     Bench(BenchError<QuorateError>),
     #[error("{url}: {why}")]
     Unhealthy { url: String, why: String },
-    #[error("the promise was broken: {0}")]
-    PromiseBroken(String),
+    #[error("the cluster violated its guarantees: {0}")]
+    GuaranteeViolated(String),
     #[error("{0}")]
     ClusterBroken(String),
     #[error("{0}")]
     ClusterDegraded(String),
-    #[error("gave up after {after:?}: {waited_for}")]
-    StillGoing { after: std::time::Duration, waited_for: String },
-    #[error("nothing is proven: {0}")]
+    #[error("stopped waiting after {after:?}: {waited_for}")]
+    WaitTimedOut { after: std::time::Duration, waited_for: String },
+    #[error("the test is inconclusive: {0}")]
     Inconclusive(String),
-    /// Whoever read our output has gone, as `head` does: that is no failure.
-    #[error("the reader of the output is gone")]
-    ReaderGone,
-    #[error("stopped before the end")]
+    /// The reader of standard output closed the pipe, as `head` does. The command exits successfully.
+    #[error("standard output was closed")]
+    OutputClosed,
+    #[error("interrupted before the command finished")]
     Interrupted,
-    #[error("{0}; nothing is restored")]
+    #[error("{0}; nothing was restored")]
     Backup(FormatError),
     #[error("{0}")]
-    BrokeOff(String),
+    BackupInterrupted(String),
     #[error("{0}")]
-    Differs(String),
+    RestoreMismatch(String),
 }
 
 impl Failure {
-    /// Stable, for scripts.
+    /// Returns the error code. Codes are stable, so that scripts can match them.
     pub(crate) fn code(&self) -> &'static str {
         match self {
             Self::Refused(refusal) => refusal.reason.code(),
@@ -126,48 +126,52 @@ impl Failure {
             Self::Tls(_) | Self::Certificate(_) => "TLS_UNUSABLE",
             Self::CannotStart { code, .. } => code,
             Self::StorageFailed { .. } => Reason::StorageFailed.code(),
-            Self::Process(ProcessError::Ended { .. }) => "NODE_ENDED",
+            Self::Process(ProcessError::Exited { .. }) => "NODE_ENDED",
             Self::Process(ProcessError::NotReady { .. }) => Reason::NotReady.code(),
             Self::Process(_) | Self::Runtime { .. } => "PROCESS_FAILED",
             Self::Ports(_) => "NO_PORTS",
             Self::Input { .. } => "CANNOT_READ",
             Self::Directory { .. } => "CANNOT_USE_DIRECTORY",
-            Self::Output(_) | Self::ReaderGone => "CANNOT_WRITE",
+            Self::Output(_) | Self::OutputClosed => "CANNOT_WRITE",
             Self::Unhealthy { .. } => Reason::NotReady.code(),
             Self::Bench(_) => "MEASUREMENT_FAILED",
-            Self::PromiseBroken(_) => "PROMISE_BROKEN",
+            Self::GuaranteeViolated(_) => "CHECK_FAILED",
             Self::ClusterBroken(_) => "CLUSTER_BROKEN",
             Self::ClusterDegraded(_) => "CLUSTER_DEGRADED",
-            Self::StillGoing { .. } => "STILL_GOING",
+            Self::WaitTimedOut { .. } => "STILL_IN_PROGRESS",
             Self::Inconclusive(_) => "INCONCLUSIVE",
             Self::Interrupted => "INTERRUPTED",
             Self::Backup(_) => "BACKUP_UNREADABLE",
-            Self::BrokeOff(_) => "BACKUP_BROKE_OFF",
-            Self::Differs(_) => "RESTORE_DIFFERS",
+            Self::BackupInterrupted(_) => "BACKUP_INTERRUPTED",
+            Self::RestoreMismatch(_) => "RESTORE_DIFFERS",
         }
     }
 
     pub(crate) fn exit(&self) -> Exit {
         match self {
-            Self::Refused(_) | Self::PromiseBroken(_) | Self::ClusterBroken(_) => Exit::Refused,
-            Self::Malformed { .. } | Self::Differs(_) => Exit::Refused,
+            Self::Refused(_) | Self::GuaranteeViolated(_) | Self::ClusterBroken(_) => Exit::Refused,
+            Self::Malformed { .. } | Self::RestoreMismatch(_) => Exit::Refused,
             Self::Config(_) | Self::Exposed(_) | Self::Usage(_) | Self::Nodes(_) => Exit::Usage,
             Self::Insecure { .. } => Exit::Usage,
             Self::TimedOut { .. } | Self::NotConfirmed(_) | Self::NoReply(_) => Exit::Retryable,
-            Self::ClusterDegraded(_) | Self::StillGoing { .. } => Exit::Retryable,
-            Self::Bench(_) | Self::Inconclusive(_) | Self::Interrupted | Self::BrokeOff(_) => Exit::Retryable,
+            Self::ClusterDegraded(_) | Self::WaitTimedOut { .. } => Exit::Retryable,
+            Self::Bench(_) | Self::Inconclusive(_) | Self::Interrupted | Self::BackupInterrupted(_) => {
+                Exit::Retryable
+            }
             Self::NotSettled { .. } | Self::Unhealthy { .. } => Exit::Retryable,
             Self::Process(ProcessError::NotReady { .. }) => Exit::Retryable,
             Self::CannotStart { .. } | Self::Ports(_) => Exit::CannotStart,
-            Self::Process(ProcessError::Ended { exit, .. }) => match exit.code() {
+            Self::Process(ProcessError::Exited { exit, .. }) => match exit.code() {
                 Some(code) if code == Exit::StorageFailed as i32 => Exit::StorageFailed,
                 _ => Exit::CannotStart,
             },
             Self::StorageFailed { .. } => Exit::StorageFailed,
-            Self::Process(_) | Self::Input { .. } | Self::Directory { .. } | Self::Backup(_) => Exit::Machine,
-            Self::Tls(_) | Self::Certificate(_) => Exit::Machine,
-            Self::Output(_) | Self::Runtime { .. } => Exit::Machine,
-            Self::ReaderGone => Exit::Done,
+            Self::Process(_) | Self::Input { .. } | Self::Directory { .. } | Self::Backup(_) => {
+                Exit::LocalFailure
+            }
+            Self::Tls(_) | Self::Certificate(_) => Exit::LocalFailure,
+            Self::Output(_) | Self::Runtime { .. } => Exit::LocalFailure,
+            Self::OutputClosed => Exit::Success,
         }
     }
 }
@@ -175,8 +179,8 @@ impl Failure {
 /// Describes a node that exited by the error that it printed, if there is one, instead of by the end of its log.
 pub(crate) fn describe_process_error(error: &ProcessError) -> String {
     // The log is shared with earlier runs, so an error in it says nothing about a process that a signal ended.
-    if let ProcessError::Ended { name, exit, log, tail } = error
-        && exit.code().is_some_and(|code| (Exit::Usage as i32..=Exit::Machine as i32).contains(&code))
+    if let ProcessError::Exited { name, exit, log, tail } = error
+        && exit.code().is_some_and(|code| (Exit::Usage as i32..=Exit::LocalFailure as i32).contains(&code))
         && let Some((_, reason)) = format!("\n{tail}").rsplit_once("\nerror: ")
     {
         let reason = reason.lines().next().unwrap_or_default();
@@ -287,7 +291,7 @@ impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::Publish(error) => error.into(),
-            late @ RequestError::TimedOut { .. } => Self::NoReply(late),
+            timed_out @ RequestError::TimedOut { .. } => Self::NoReply(timed_out),
         }
     }
 }
@@ -297,7 +301,7 @@ impl From<ConsumeError> for Failure {
         match error {
             ConsumeError::Refused(refusal) => Self::Refused(refusal),
             ConsumeError::TimedOut { after, last } => {
-                Self::TimedOut { after, nodes: "the nodes in turn".to_owned(), last }
+                Self::TimedOut { after, nodes: "each node in turn".to_owned(), last }
             }
             ConsumeError::Malformed { position } => Self::Malformed { position },
         }
@@ -311,7 +315,7 @@ impl From<QuorateError> for Failure {
             QuorateError::Call(error) => error.into(),
             QuorateError::Publish(error) => error.into(),
             QuorateError::Consume(error) => error.into(),
-            QuorateError::NoNode => Self::Bench(BenchError::Stopped),
+            QuorateError::NoNode => Self::Bench(BenchError::Cancelled),
         }
     }
 }
@@ -332,19 +336,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_tried_again_is_told_apart_from_what_is_decided() {
+    fn retryable_and_final_errors_have_different_exit_statuses() {
         let refusal = |reason| Refusal::new(reason, "x");
         let refused: Failure = CallError::Refused(refusal(Reason::TopicNotFound)).into();
         assert_eq!((refused.code(), refused.exit()), ("TOPIC_NOT_FOUND", Exit::Refused));
-        let late: Failure = CallError::TimedOut {
+        let timed_out: Failure = CallError::TimedOut {
             after: std::time::Duration::from_secs(1),
             nodes: "a:1".to_owned(),
             last: refusal(Reason::NoQuorum),
         }
         .into();
-        assert_eq!((late.code(), late.exit()), ("NO_QUORUM", Exit::Retryable));
+        assert_eq!((timed_out.code(), timed_out.exit()), ("NO_QUORUM", Exit::Retryable));
         let unknown: Failure = PublishError::Unknown.into();
         assert_eq!(unknown.exit(), Exit::Retryable);
-        assert_eq!(Failure::ReaderGone.exit(), Exit::Done);
+        assert_eq!(Failure::OutputClosed.exit(), Exit::Success);
     }
 }

@@ -1,7 +1,7 @@
-//! Fuzz targets of what people hand in: see docs/fuzzing.md.
+//! Fuzz targets for the files that users supply: import lines, configuration and profiles. See docs/development/fuzzing.md.
 
-use crate::config::{Settings, Typed};
-use crate::line::{self, LineError, Place};
+use crate::config::{RawSettings, Settings};
+use crate::json_line::{self, LineError, Location};
 use crate::profiles::{self, Profile};
 use bytes::Bytes;
 use quorate_client::Message;
@@ -28,41 +28,41 @@ fn message(source: &mut Source<'_>) -> Message {
     }
 }
 
-/// A line of an import.
+/// A line of `quorate import` round-trips, or is rejected.
 #[test]
 fn fuzz_line() {
     let codec = Codec::<Message, LineError> {
-        encode: |message| line::encode(Place::default(), message.clone()).unwrap(),
-        decode: line::decode,
+        encode: |message| json_line::encode(Location::default(), message.clone()).unwrap(),
+        decode: json_line::decode,
     };
-    let target = Target::new(&codec).holds(16 << 10, 64);
+    let target = Target::new(&codec).with_memory_limit(16 << 10, 64);
     run!(|source, seen| {
         let message = message(source);
         target.check(source, seen, &message);
     });
 }
 
-/// A configuration file is taken as it is written, and what it says is a configuration or is refused.
+/// A configuration file round-trips, and its settings either resolve to a stable configuration or are rejected.
 #[test]
 fn fuzz_config() {
-    let codec = Codec::<Typed, toml::de::Error> {
+    let codec = Codec::<RawSettings, toml::de::Error> {
         encode: |typed| toml::to_string(typed).unwrap().into_bytes(),
         decode: |bytes| toml::from_str(&String::from_utf8_lossy(bytes)),
     };
     let target = Target::new(&codec);
     run!(|source, seen| {
-        let Ok(typed) = source.any_for_people::<Typed>() else { return };
-        // TOML has no numbers beyond 2^63.
+        let Ok(typed) = source.any_human_readable::<RawSettings>() else { return };
+        // TOML cannot represent integers of 2^63 and above.
         if toml::to_string(&typed).is_ok() {
             target.check(source, seen, &typed);
         }
         if let Ok(settings) = Settings::resolve(typed) {
-            assert_eq!(Settings::resolve(settings.typed()).unwrap().typed(), settings.typed());
+            assert_eq!(Settings::resolve(settings.to_raw()).unwrap().to_raw(), settings.to_raw());
         }
     });
 }
 
-/// A profiles file is read as it was written, or is refused.
+/// A profiles file round-trips, or is rejected.
 #[test]
 fn fuzz_profiles() {
     let codec = Codec::<BTreeMap<String, Profile>, String> {

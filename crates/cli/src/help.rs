@@ -3,7 +3,7 @@
 use crate::args::{COMMON_OPTIONS, Cli, ClientArgs};
 use clap::{Arg, Args, Command, CommandFactory};
 
-/// A heading, and its commands with a summary each.
+/// A heading of the overview, and the name and summary of each command under it.
 type Group = (&'static str, &'static [(&'static str, &'static str)]);
 
 /// The left column of the overview, with the commands that a beginner needs first.
@@ -88,7 +88,7 @@ Exit status:
   5  A node stopped because its storage failed
   6  Local failure, such as an unreadable file";
 
-/// The command line as users see it.
+/// Returns the clap command with the customized help.
 pub(crate) fn command() -> Command {
     Cli::command()
         .override_help(overview())
@@ -96,14 +96,18 @@ pub(crate) fn command() -> Command {
         .mut_subcommands(fold_common)
 }
 
-/// The text of `quorate options`.
+/// Returns the text of `quorate options`.
 pub(crate) fn common_options() -> String {
+    render_common_options(Command::new("options").max_term_width(110))
+}
+
+/// Renders the common options and the exit statuses with the width settings of `page`.
+pub(crate) fn render_common_options(page: Command) -> String {
     let cli = Cli::command();
-    let page = ClientArgs::augment_args(Command::new("options")).args(cli.get_arguments().cloned());
+    let page = ClientArgs::augment_args(page).args(cli.get_arguments().cloned());
     let mut page = page
         .mut_args(|argument| argument.hide_env_values(true))
         .disable_help_flag(true)
-        .max_term_width(110)
         .help_template("{all-args}");
     format!("{}\n{EXIT_STATUS}", page.render_help())
 }

@@ -1,4 +1,4 @@
-//! What is read: a file, or standard input.
+//! Opens the input of a command: a file, or standard input.
 
 use crate::failure::Failure;
 use std::path::Path;
@@ -8,16 +8,16 @@ use tokio::io::{AsyncRead, BufReader, stdin};
 /// Opens a file; `-` is standard input.
 ///
 /// # Errors
-/// [`Failure::Input`] names the file that cannot be read.
+/// [`Failure::Input`] if the file cannot be opened.
 pub(crate) async fn open(path: &Path) -> Result<BufReader<Box<dyn AsyncRead + Send + Unpin>>, Failure> {
-    if is_standard(path) {
+    if is_stdin(path) {
         return Ok(BufReader::new(Box::new(stdin())));
     }
     let unreadable = |source| Failure::Input { path: path.to_owned(), source };
     Ok(BufReader::new(Box::new(File::open(path).await.map_err(unreadable)?)))
 }
 
-/// Whether standard input is meant.
-pub(crate) fn is_standard(path: &Path) -> bool {
+/// Returns true if `path` is `-`, which stands for standard input.
+pub(crate) fn is_stdin(path: &Path) -> bool {
     path == Path::new("-")
 }

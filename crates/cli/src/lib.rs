@@ -12,20 +12,25 @@ mod environment;
 mod failure;
 #[cfg(test)]
 mod fuzz;
+#[cfg(test)]
+mod generated_docs;
 mod help;
 mod input;
-mod line;
+mod json_line;
 mod logging;
+mod message_text;
 mod not_found;
 mod output;
 mod parse;
+mod partial_file;
+mod peeker;
 mod profiles;
 mod prove;
 mod run;
 mod secrets;
 mod signals;
 mod suggest;
+mod temp_cluster;
 mod terminal;
-mod throwaway;
 
 pub use run::main;

@@ -1,4 +1,4 @@
-//! Where the logs of a node go: standard error, as text or as one JSON object a line.
+//! Sets up the logging of a node. Logs are written to standard error, as text or as one JSON object per line.
 
 use crate::config::{LogFormat, LogSettings};
 use crate::failure::Failure;
@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::format::{self, Format, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Installs the subscriber of this process.
+/// Installs the global `tracing` subscriber.
 ///
 /// A filter that does not parse is a configuration error.
 pub(crate) fn install(settings: &LogSettings, node: u64) -> Result<(), Failure> {
@@ -25,7 +25,7 @@ pub(crate) fn install(settings: &LogSettings, node: u64) -> Result<(), Failure> 
             logs.with_ansi(true).fmt_fields(format::debug_fn(write_escaped).delimited(" ")).init();
         }
         LogFormat::Text => logs.with_ansi(false).init(),
-        LogFormat::Json => logs.json().event_format(OfNode::new(node)).init(),
+        LogFormat::Json => logs.json().event_format(JsonWithNodeId::new(node)).init(),
     }
     Ok(())
 }
@@ -37,13 +37,13 @@ fn write_escaped(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug)
 }
 
 /// Adds the node id to each JSON line, because the logs of several nodes may be collected in one place.
-struct OfNode {
+struct JsonWithNodeId {
     node: u64,
     line: Format<format::Json>,
     is_terminal: bool,
 }
 
-impl OfNode {
+impl JsonWithNodeId {
     fn new(node: u64) -> Self {
         Self {
             node,
@@ -53,7 +53,7 @@ impl OfNode {
     }
 }
 
-impl<S, N> FormatEvent<S, N> for OfNode
+impl<S, N> FormatEvent<S, N> for JsonWithNodeId
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -96,17 +96,19 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_json_names_its_node_and_has_the_fields_of_its_event() {
+    fn json_line_has_node_id_and_event_fields() {
         let lines = Lines::default();
         let to = lines.clone();
-        let logs =
-            tracing_subscriber::fmt().with_writer(move || to.clone()).json().event_format(OfNode::new(7));
-        tracing::subscriber::with_default(logs.finish(), || tracing::warn!(group = 3, "it has no leader"));
+        let logs = tracing_subscriber::fmt()
+            .with_writer(move || to.clone())
+            .json()
+            .event_format(JsonWithNodeId::new(7));
+        tracing::subscriber::with_default(logs.finish(), || tracing::warn!(group = 3, "no leader"));
         let line: serde_json::Value = serde_json::from_slice(&lines.0.lock().unwrap()).unwrap();
         assert_eq!(
             (&line["node_id"], &line["group"], &line["level"]),
             (&7.into(), &3.into(), &"WARN".into())
         );
-        assert_eq!(line["message"], "it has no leader");
+        assert_eq!(line["message"], "no leader");
     }
 }

@@ -4,7 +4,7 @@
 //! after the command has failed, with the same credentials, so users see only names that they may list anyway.
 
 use crate::args::ClientArgs;
-use crate::clients::unconnected;
+use crate::clients::lazy_client;
 use crate::failure::Failure;
 use crate::parse::Invocation;
 use crate::suggest;
@@ -12,11 +12,11 @@ use quorate_client::{CallError, Client, Reason, Refusal};
 use quorate_types::NamespaceName;
 use std::time::Duration;
 
-/// A suggestion is not worth a longer wait for the error message.
+/// Time limit for fetching the existing names. A suggestion must not delay the error message for long.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Commands that would succeed with a newly created object. For any other command, such as a delete, "create it" is bad advice.
-const CREATING_HELPS: &[&str] = &[
+const COMMANDS_SUGGESTING_CREATE: &[&str] = &[
     "publish",
     "request",
     "consume",
@@ -30,80 +30,92 @@ const CREATING_HELPS: &[&str] = &[
     "user roles",
 ];
 
+/// Commands whose error also reports how many messages they did not process, so it must be kept.
+const COMMANDS_REPORTING_PROGRESS: &[&str] = &["import", "move"];
+
 /// A kind of named object.
 struct Kind {
     reason: Reason,
     noun: &'static str,
-    is_in_namespace: bool,
+    /// The ids of the arguments that can name one.
+    arguments: &'static [&'static str],
     /// The command that creates one, without the name.
     create: Option<&'static str>,
 }
 
+const TOPIC_ARGUMENTS: &[&str] = &["topic", "from", "to", "alternate_topic", "dead_letter_topic"];
+
 const KINDS: &[Kind] = &[
-    Kind::new(Reason::TopicNotFound, "topic", true, Some("topic create")),
-    Kind::new(Reason::SubscriptionNotFound, "subscription", true, Some("subscription create")),
-    Kind::new(Reason::ProducerNotFound, "producer", true, None),
-    Kind::new(Reason::MarkNotFound, "mark", false, None),
-    Kind::new(Reason::NamespaceNotFound, "namespace", false, Some("namespace create")),
-    Kind::new(Reason::UserNotFound, "user", false, None),
-    Kind::new(Reason::RoleNotFound, "role", false, Some("role put")),
+    Kind::new(Reason::TopicNotFound, "topic", TOPIC_ARGUMENTS, Some("topic create")),
+    Kind::new(Reason::SubscriptionNotFound, "subscription", &["subscription"], Some("subscription create")),
+    Kind::new(Reason::ProducerNotFound, "producer", &["producer"], None),
+    Kind::new(Reason::MarkNotFound, "mark", &["mark", "to"], None),
+    Kind::new(
+        Reason::NamespaceNotFound,
+        "namespace",
+        &["namespace", "namespaces", "name"],
+        Some("namespace create"),
+    ),
+    Kind::new(Reason::UserNotFound, "user", &["name"], None),
+    Kind::new(Reason::RoleNotFound, "role", &["roles", "name"], Some("role put")),
 ];
 
 /// Returns `failure` with a better message if it reports a missing object, and unchanged otherwise.
 pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failure {
     let (Failure::Refused(refusal), Some(client)) = (&failure, &invocation.client) else { return failure };
     let Some(kind) = KINDS.iter().find(|kind| kind.reason == refusal.reason) else { return failure };
-    let Some(missing) = Missing::find(kind, &refusal.message) else { return failure };
     let existing = tokio::time::timeout(LIST_TIMEOUT, list(kind, client, invocation)).await.ok().flatten();
-    if existing.as_ref().is_some_and(|names| names.iter().any(|name| name == missing.name)) {
-        // The object was just created, or exists on other shards only.
+    let typed = kind.arguments.iter().flat_map(|id| invocation.values(id));
+    let Some(name) = missing_name(typed, &refusal.message, existing.as_deref()) else {
+        // The object was just created, exists on other shards only, or was not named on the command line.
         return failure;
+    };
+    let mut message = kind.message(name, &invocation.command, &client.namespace, existing.as_deref());
+    if COMMANDS_REPORTING_PROGRESS.contains(&invocation.command.as_str()) {
+        message = format!("{} (hint: {message})", refusal.message);
     }
-    let message = missing.message(&invocation.command, &client.namespace, existing.as_deref());
     Failure::Refused(Refusal::new(refusal.reason, message))
+}
+
+/// Returns the typed name that does not exist. One command can name several objects, so the node's `message` must also
+/// mention the name. Its wording does not matter.
+fn missing_name<'a>(
+    typed: impl Iterator<Item = &'a str>,
+    message: &str,
+    existing: Option<&[String]>,
+) -> Option<&'a str> {
+    let is_separator = |c: char| c.is_whitespace() || ":;,`\"".contains(c);
+    let is_mentioned = |name: &str| message.split(is_separator).any(|word| word == name);
+    let exists = |name: &str| existing.unwrap_or_default().iter().any(|known| known == name);
+    let mut names = typed.map(|value| value.strip_prefix("mark:").unwrap_or(value));
+    names.find(|name| is_mentioned(name) && !exists(name))
 }
 
 impl Kind {
     const fn new(
         reason: Reason,
         noun: &'static str,
-        is_in_namespace: bool,
+        arguments: &'static [&'static str],
         create: Option<&'static str>,
     ) -> Self {
-        Self { reason, noun, is_in_namespace, create }
-    }
-}
-
-/// The object that a refusal reports as missing.
-struct Missing<'a> {
-    kind: &'a Kind,
-    name: &'a str,
-    /// Text that the command put before and after the node's sentence.
-    before: &'a str,
-    after: &'a str,
-}
-
-impl<'a> Missing<'a> {
-    /// Takes the name from a sentence such as "there is no topic orders: create it first". One command can name several
-    /// topics, and only this sentence says which of them is missing.
-    fn find(kind: &'a Kind, message: &'a str) -> Option<Self> {
-        let (start, rest) = message.split_once(&format!(" no {} ", kind.noun))?;
-        let name = rest.split([':', ';', ' ']).next()?;
-        let before = start.strip_suffix("there is").unwrap_or_default();
-        let after = rest.find("; ").map_or("", |end| &rest[end..]);
-        Some(Self { kind, name, before, after })
+        Self { reason, noun, arguments, create }
     }
 
-    /// `existing` is `None` if the names could not be listed.
-    fn message(&self, command: &str, namespace: &str, existing: Option<&[String]>) -> String {
-        let Self { kind, name, before, after } = self;
-        let is_elsewhere = kind.is_in_namespace && namespace != NamespaceName::DEFAULT;
+    /// Says that `name` does not exist, and what to do. `existing` is `None` if the names could not be listed.
+    fn message(&self, name: &str, command: &str, namespace: &str, existing: Option<&[String]>) -> String {
+        let is_in_namespace = matches!(
+            self.reason,
+            Reason::TopicNotFound | Reason::SubscriptionNotFound | Reason::ProducerNotFound
+        );
+        let is_elsewhere = is_in_namespace && namespace != NamespaceName::DEFAULT;
         let place = if is_elsewhere { format!(" in namespace `{namespace}`") } else { String::new() };
-        let mut parts = vec![format!("{} `{name}` does not exist{place}", kind.noun)];
-        parts.extend(existing.map(|existing| suggest::alternatives(kind.noun, name, existing)));
+        let mut parts = vec![format!("{} `{name}` does not exist{place}", self.noun)];
+        parts.extend(existing.map(|existing| suggest::alternatives(self.noun, name, existing)));
         let is_typo = existing.is_some_and(|existing| suggest::closest(name, existing).is_some());
-        if let Some(create) = kind.create.filter(|_| !is_typo && CREATING_HELPS.contains(&command)) {
-            let arguments = match kind.reason {
+        if let Some(create) =
+            self.create.filter(|_| !is_typo && COMMANDS_SUGGESTING_CREATE.contains(&command))
+        {
+            let arguments = match self.reason {
                 Reason::SubscriptionNotFound => " TOPIC",
                 Reason::RoleNotFound => " GRANT",
                 _ => "",
@@ -111,13 +123,13 @@ impl<'a> Missing<'a> {
             let option = if is_elsewhere { format!(" --namespace {namespace}") } else { String::new() };
             parts.push(format!("create it with `quorate {create} {name}{arguments}{option}`"));
         }
-        format!("{before}{}{after}", parts.join("; "))
+        parts.join("; ")
     }
 }
 
 async fn list(kind: &Kind, args: &ClientArgs, invocation: &Invocation) -> Option<Vec<String>> {
-    let client = unconnected(args).ok()?;
-    names(&client, kind.reason, invocation.subscription.as_deref().unwrap_or_default()).await.ok()
+    let client = lazy_client(args).ok()?;
+    names(&client, kind.reason, invocation.values("subscription").next().unwrap_or_default()).await.ok()
 }
 
 async fn names(client: &Client, reason: Reason, subscription: &str) -> Result<Vec<String>, CallError> {
@@ -144,14 +156,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_around_the_sentence_of_the_node_is_kept() {
-        let refused = "line 3: there is no topic a.b: create it first; 2 lines are in rest.jsonl";
-        let missing = Missing::find(&KINDS[0], refused).unwrap();
+    fn missing_name_is_found_in_any_wording() {
+        let existing = ["orders".to_owned()];
+        let find = |message| missing_name(["orders", "new", "a.b"].into_iter(), message, Some(&existing));
+        assert_eq!(find("topic a.b does not exist"), Some("a.b"));
+        assert_eq!(find("cannot bind orders: unknown topic \"a.b\""), Some("a.b"));
+        assert_eq!(find("topic orders does not exist"), None);
+        assert_eq!(find("topic a.bc does not exist"), None);
+    }
+
+    #[test]
+    fn creating_is_suggested_only_if_it_would_help() {
         assert_eq!(
-            missing.message("import", "shop", None),
-            "line 3: topic `a.b` does not exist in namespace `shop`; \
-             create it with `quorate topic create a.b --namespace shop`; 2 lines are in rest.jsonl"
+            KINDS[0].message("a.b", "import", "shop", None),
+            "topic `a.b` does not exist in namespace `shop`; create it with `quorate topic create a.b --namespace shop`"
         );
-        assert!(Missing::find(&KINDS[1], "subscription packing was deleted").is_none());
+        assert_eq!(KINDS[0].message("a.b", "topic delete", "default", None), "topic `a.b` does not exist");
     }
 }

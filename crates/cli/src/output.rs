@@ -37,12 +37,12 @@ impl Output {
         self.format == Format::Json
     }
 
-    /// A result: the sentence for people, the document for scripts.
+    /// Writes a result: `text` in the text format, or `document` in the JSON format.
     pub(crate) fn result(self, text: impl AsRef<str>, document: &impl Serialize) -> Result<(), Failure> {
         if self.is_json() { self.document(document) } else { self.text(text) }
     }
 
-    /// A table for people, an array for scripts.
+    /// Writes a list: a table in the text format, or an array of `documents` in the JSON format.
     pub(crate) fn table(
         self,
         header: &[&str],
@@ -66,7 +66,7 @@ impl Output {
         self.bytes(format!("{}\n", text.as_ref()).as_bytes())
     }
 
-    /// One JSON document, on a line of its own.
+    /// Writes one JSON document and a line feed.
     pub(crate) fn document(self, document: &impl Serialize) -> Result<(), Failure> {
         let mut bytes = serde_json::to_vec(document).map_err(|e| Failure::Output(e.into()))?;
         bytes.push(b'\n');
@@ -87,22 +87,19 @@ impl Output {
     /// Flushes at once, because `consume` must not ack a message before it is written.
     pub(crate) fn unescaped(self, bytes: &[u8]) -> Result<(), Failure> {
         let mut stdout = std::io::stdout().lock();
-        stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
-            ErrorKind::BrokenPipe => Failure::ReaderGone,
-            _ => Failure::Output(error),
-        })
+        stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(write_failure)
     }
 
-    /// Writes a remark to standard error, unless the format is JSON.
+    /// Writes a note to standard error, unless the format is JSON.
     pub(crate) fn note(self, text: impl AsRef<str>) {
         if !self.is_json() {
             write_to_stderr(text.as_ref());
         }
     }
 
-    /// Why the command failed, on standard error.
+    /// Writes the error of a failed command to standard error.
     pub(crate) fn failure(self, failure: &Failure) {
-        if failure.exit() == Exit::Done {
+        if failure.exit() == Exit::Success {
             return;
         }
         let (code, message, exit) = (failure.code(), failure.to_string(), failure.exit() as u8);
@@ -114,12 +111,12 @@ impl Output {
         write_to_stderr(&line);
     }
 
-    /// A spinner for long work; shown when standard error is a terminal.
+    /// Returns a spinner for work of unknown length. It is visible only if standard error is a terminal.
     pub(crate) fn spinner(self, text: impl Into<String>) -> ProgressBar {
         self.progress(ProgressBar::new_spinner(), "{spinner} {wide_msg}", text)
     }
 
-    /// A bar for work of known length; shown when standard error is a terminal.
+    /// Returns a progress bar for work of known length. It is visible only if standard error is a terminal.
     pub(crate) fn bar(self, length: u64, text: impl Into<String>) -> ProgressBar {
         self.progress(ProgressBar::new(length), "{spinner} [{elapsed_precise}] {bar:24} {wide_msg}", text)
     }
@@ -137,6 +134,19 @@ impl Output {
     }
 }
 
+/// Converts the error of a write to the command's output.
+pub(crate) fn write_failure(error: std::io::Error) -> Failure {
+    if error.kind() == ErrorKind::BrokenPipe { Failure::OutputClosed } else { Failure::Output(error) }
+}
+
+/// A number with its noun, such as "1 message" or "2 messages".
+pub(crate) fn counted(number: impl Into<u64>, noun: &str) -> String {
+    match number.into() {
+        1 => format!("1 {noun}"),
+        number => format!("{number} {noun}s"),
+    }
+}
+
 fn write_to_stderr(text: &str) {
     let mut stderr = std::io::stderr();
     let text = if stderr.is_terminal() { terminal::escape(text.as_bytes()) } else { text.to_owned() };
@@ -144,7 +154,7 @@ fn write_to_stderr(text: &str) {
     let _ = writeln!(stderr, "{text}");
 }
 
-/// A table without lines, which is easy to read and to cut.
+/// Formats a table without borders, so that it is easy to read and to process with tools such as `cut`.
 pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table
@@ -154,13 +164,13 @@ pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
     for row in rows {
         table.add_row(row);
     }
-    // Without borders the blank that would keep text off the border is in the way.
+    // Remove the padding that would separate the first column from a border.
     let lines = table.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned());
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Bytes as a JSON value: text where they are text, else hexadecimal under another name.
-pub(crate) fn bytes_field(document: &mut serde_json::Map<String, Value>, name: &str, bytes: &[u8]) {
+/// Inserts `bytes` as the string field `name` if they are UTF-8, and otherwise in hexadecimal as `{name}_hex`.
+pub(crate) fn insert_bytes_field(document: &mut serde_json::Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => document.insert(name.to_owned(), text.into()),
         Err(_) => {
@@ -185,10 +195,10 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_come_as_hexadecimal() {
+    fn binary_bytes_are_written_as_hexadecimal() {
         let mut document = serde_json::Map::new();
-        bytes_field(&mut document, "key", b"abc");
-        bytes_field(&mut document, "payload", &[0xff, 0x00]);
+        insert_bytes_field(&mut document, "key", b"abc");
+        insert_bytes_field(&mut document, "payload", &[0xff, 0x00]);
         assert_eq!(Value::Object(document), json!({ "key": "abc", "payload_hex": "ff00" }));
     }
 }

@@ -20,13 +20,19 @@ const PROFILE: &str = "access.profile";
 pub(crate) struct Invocation {
     /// The command without its arguments, such as "topic delete".
     pub(crate) command: String,
-    /// How the command connects, if it uses the common options for that.
+    /// The connection options, if the command has the common ones.
     pub(crate) client: Option<ClientArgs>,
-    /// The subscription that the command names, if any.
-    pub(crate) subscription: Option<String>,
+    arguments: ArgMatches,
 }
 
-/// Why there is no command to run.
+impl Invocation {
+    /// Returns the values of an argument as they were typed, or none if the command has no such argument.
+    pub(crate) fn values(&self, id: &str) -> impl Iterator<Item = &str> {
+        self.arguments.try_get_raw(id).ok().flatten().into_iter().flatten().filter_map(OsStr::to_str)
+    }
+}
+
+/// Why parsing did not produce a command to run.
 pub(crate) enum ParseError {
     /// Wrong usage, or a request for help or the version.
     Arguments(clap::Error),
@@ -53,7 +59,7 @@ pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), P
     let cli = Cli::from_arg_matches(&matches).map_err(ParseError::Arguments)?;
     let (command, typed) = innermost(&matches);
     let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
-    Ok((cli, Invocation { command, client, subscription: text(typed, "subscription").cloned() }))
+    Ok((cli, Invocation { command, client, arguments: typed.clone() }))
 }
 
 /// Returns the full name and the arguments of the subcommand.
@@ -70,25 +76,28 @@ fn text<'a>(matches: &'a ArgMatches, id: &str) -> Option<&'a String> {
     matches.try_get_one(id).ok().flatten()
 }
 
-/// Only [`ClientArgs`] has `--namespace`, which always has a value.
+/// Returns true if the command has [`ClientArgs`]. Only they declare `--namespace`, which always has a value.
 fn has_client_args(matches: &ArgMatches) -> bool {
     text(matches, "namespace").is_some()
 }
 
-fn is_typed(matches: &ArgMatches, id: &str) -> bool {
+fn is_on_command_line(matches: &ArgMatches, id: &str) -> bool {
     matches.try_contains_id(id).unwrap_or(false) && matches.value_source(id) == Some(ValueSource::CommandLine)
 }
 
-/// `bench` and `prove` start their own cluster by default. An exported variable must not point their load at a real one.
+/// Returns the name of the profile to apply.
+///
+/// `bench` and `prove` start their own cluster by default, so they ignore `QUORATE_PROFILE`. An exported variable must
+/// not direct their load at a real cluster.
 fn profile_name(typed: &ArgMatches) -> Option<&String> {
     text(typed, PROFILE)
-        .filter(|name| !name.is_empty() && (has_client_args(typed) || is_typed(typed, PROFILE)))
+        .filter(|name| !name.is_empty() && (has_client_args(typed) || is_on_command_line(typed, PROFILE)))
 }
 
 fn profile_options(name: &str, typed: &ArgMatches, output: Output) -> Result<Vec<OsString>, Failure> {
     let profiles = Profiles::load()?;
     let profile = profiles.get(name)?;
-    if !is_typed(typed, PROFILE) && has_other_nodes(profile, typed) {
+    if !is_on_command_line(typed, PROFILE) && has_other_nodes(profile, typed) {
         return Err(Failure::Usage(format!(
             "--nodes names an address that is not in the profile `{name}`, which QUORATE_PROFILE selects: type `--profile {name}` to send its credentials there, or unset QUORATE_PROFILE"
         )));
@@ -102,7 +111,7 @@ fn profile_options(name: &str, typed: &ArgMatches, output: Output) -> Result<Vec
 /// Whether a typed `--nodes` names an address that the profile does not list.
 fn has_other_nodes(profile: &Profile, typed: &ArgMatches) -> bool {
     let mut nodes = typed.try_get_many::<String>("nodes").ok().flatten().into_iter().flatten();
-    is_typed(typed, "nodes") && nodes.any(|node| !profile.nodes.contains(node))
+    is_on_command_line(typed, "nodes") && nodes.any(|node| !profile.nodes.contains(node))
 }
 
 /// Returns the profile's settings as options, unless typed options replace them.
@@ -127,7 +136,7 @@ fn missing_options(profile: &Profile, typed: &ArgMatches) -> Vec<OsString> {
         ),
         ("token-file", value(profile.token_file.as_ref()), &["access.user", "access.token_file"]),
     ];
-    let is_replaced = |ids: &[&str]| ids.iter().any(|id| is_typed(typed, id));
+    let is_replaced = |ids: &[&str]| ids.iter().any(|id| is_on_command_line(typed, id));
     let mut options = Vec::new();
     for (name, value, replaced_by) in settings {
         if let Some(value) = value.filter(|_| !is_replaced(replaced_by)) {
@@ -143,12 +152,15 @@ fn missing_options(profile: &Profile, typed: &ArgMatches) -> Vec<OsString> {
     options
 }
 
-/// Variables that were exported for another cluster must not mix with a profile: one cluster would get the other's password.
+/// Makes the connection options ignore their environment variables.
+///
+/// Variables that were exported for another cluster must not mix with a profile, or one cluster would receive the
+/// other's password.
 fn without_connection_variables(command: Command) -> Command {
     let command = command.mut_args(|argument| {
         let id = argument.get_id().as_str();
-        let is_of_connection = id == "nodes" || (id.starts_with("access.") && id != PROFILE);
-        if is_of_connection { argument.env(None::<&str>) } else { argument }
+        let is_connection_option = id == "nodes" || (id.starts_with("access.") && id != PROFILE);
+        if is_connection_option { argument.env(None::<&str>) } else { argument }
     });
     command.mut_subcommands(without_connection_variables)
 }

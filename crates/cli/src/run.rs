@@ -1,4 +1,4 @@
-//! From the command line to an exit status.
+//! The entry point: parses the command line, dispatches to the command and turns its result into an exit status.
 
 use crate::args::{Cli, Command};
 use crate::failure::{Exit, Failure};
@@ -17,7 +17,7 @@ pub fn main() -> ExitCode {
         Err(ParseError::Arguments(error)) => {
             // clap also reports --help and --version as errors. A failure to print cannot be reported anywhere.
             let _ = error.print();
-            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() };
+            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Success.into() };
         }
         Err(ParseError::Profile(output, failure)) => {
             output.failure(&failure);
@@ -26,7 +26,7 @@ pub fn main() -> ExitCode {
     };
     let output = Output::new(cli.output);
     match run(cli, &invocation, output) {
-        Ok(()) => Exit::Done.into(),
+        Ok(()) => Exit::Success.into(),
         Err(failure) => {
             output.failure(&failure);
             failure.exit().into()
@@ -57,7 +57,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Consume(args) => Box::pin(commands::consume::run(args, output)),
         Command::Redrive(args) => Box::pin(commands::dead_letters::redrive(args, output)),
         Command::Discard(args) => Box::pin(commands::dead_letters::discard(args, output)),
-        Command::Move(args) => Box::pin(commands::moving::run(args, output)),
+        Command::Move(args) => Box::pin(commands::move_messages::run(args, output)),
         Command::Read(args) => Box::pin(commands::read::run(args, output)),
         Command::Cluster(args) => Box::pin(commands::cluster::run(args, output)),
         Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
@@ -85,10 +85,10 @@ pub(crate) fn block_on(
         builder.worker_threads(threads.get());
     }
     let runtime = builder.enable_all().build().map_err(|source| Failure::Runtime { source })?;
-    let ended = runtime.block_on(work);
-    // A blocked read of stdin must not hold up the end.
+    let result = runtime.block_on(work);
+    // Do not wait for blocking tasks: a pending read of standard input would delay the exit.
     runtime.shutdown_background();
-    ended
+    result
 }
 
 #[cfg(test)]
@@ -97,7 +97,7 @@ mod tests {
     use tokio::runtime::Handle;
 
     #[test]
-    fn work_runs_on_as_many_threads_as_were_said() {
+    fn runtime_has_the_requested_number_of_threads() {
         let ran = block_on(NonZeroUsize::new(3), async {
             assert_eq!(Handle::current().metrics().num_workers(), 3);
             Ok(())

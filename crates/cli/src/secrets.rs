@@ -1,54 +1,57 @@
-//! Secrets come from files or from the terminal, never as arguments: those stand in the list of processes and in shells' histories.
+//! Reads passwords and tokens from files or from the terminal.
+//!
+//! Secrets are never passed as arguments, because arguments are visible in the process list and the shell's history.
 
 use crate::failure::Failure;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 
-/// A file's secret: all of it but the line's end, which editors add.
+/// Reads a secret from a file, without the trailing line break that editors add.
 pub(crate) fn from_file(path: &Path) -> Result<String, Failure> {
     let text =
         std::fs::read_to_string(path).map_err(|source| Failure::Input { path: path.to_owned(), source })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// A new password: from the file, else twice from the terminal, which does not show it, else the first line of standard input.
+/// Reads a new password from `file`. Without a file, prompts twice if standard input is a terminal, and otherwise reads
+/// the first line of standard input.
 pub(crate) fn new_password(user: &str, file: Option<&Path>) -> Result<String, Failure> {
     if let Some(file) = file {
         return from_file(file);
     }
     if !std::io::stdin().is_terminal() {
-        return line();
+        return read_stdin_line();
     }
-    let first = ask(&format!("new password of {user}: "))?;
-    if ask("again: ")? == first {
+    let first = prompt_without_echo(&format!("New password for {user}: "))?;
+    if prompt_without_echo("Repeat the password: ")? == first {
         Ok(first)
     } else {
-        Err(Failure::Usage("the two passwords are not the same".to_owned()))
+        Err(Failure::Usage("the passwords do not match".to_owned()))
     }
 }
 
-fn ask(question: &str) -> Result<String, Failure> {
-    // Without an answer to this question nobody sees it either.
+fn prompt_without_echo(question: &str) -> Result<String, Failure> {
+    // A failure to write to standard error cannot be reported anywhere.
     let _ = write!(std::io::stderr(), "{question}").and_then(|()| std::io::stderr().flush());
-    let _silence = Silence::begin();
-    let answer = line();
+    let _guard = EchoGuard::disable_echo();
+    let answer = read_stdin_line();
     let _ = writeln!(std::io::stderr());
     answer
 }
 
-fn line() -> Result<String, Failure> {
+fn read_stdin_line() -> Result<String, Failure> {
     let mut text = String::new();
     let input = |source| Failure::Input { path: "standard input".into(), source };
     std::io::stdin().lock().read_line(&mut text).map_err(input)?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// The terminal shows nothing of what is typed until this is dropped.
-struct Silence(Option<Termios>);
+/// Disables the terminal's echo until it is dropped.
+struct EchoGuard(Option<Termios>);
 
-impl Silence {
-    fn begin() -> Self {
+impl EchoGuard {
+    fn disable_echo() -> Self {
         let Ok(before) = tcgetattr(std::io::stdin()) else { return Self(None) };
         let mut silent = before.clone();
         silent.local_modes.remove(LocalModes::ECHO);
@@ -57,10 +60,10 @@ impl Silence {
     }
 }
 
-impl Drop for Silence {
+impl Drop for EchoGuard {
     fn drop(&mut self) {
         if let Some(before) = &self.0 {
-            // A terminal that is gone needs nothing.
+            // If the terminal was closed, there is nothing to restore.
             let _ = tcsetattr(std::io::stdin(), OptionalActions::Flush, before);
         }
     }

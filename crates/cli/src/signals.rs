@@ -1,37 +1,73 @@
-//! SIGINT and SIGTERM: the first asks for an orderly end, the second means it.
+//! Handles SIGINT and SIGTERM. The first signal asks the command to stop, and the second exits immediately.
 
 use crate::failure::Failure;
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::timeout;
 
-/// Exit status of a process that a second signal ended: 128 + SIGINT, as shells say it.
+/// Exit status after a second signal: 128 + SIGINT, by shell convention.
 const EXIT_INTERRUPTED: i32 = 130;
+/// Signals within this time of the first one count as the same signal. The `timeout` program sends its signal twice:
+/// to the process, and then to the process group.
+const REPEAT_WINDOW: Duration = Duration::from_millis(50);
 
-/// Both signals, caught from the moment of its making.
-pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
+/// Reports the first SIGINT or SIGTERM to a command.
+///
+/// A separate task receives the signals, so a second signal works even while the command is blocked in a write.
+pub(crate) struct Signals(watch::Receiver<Option<&'static str>>);
 
 impl Signals {
     pub(crate) fn catch() -> Result<Self, Failure> {
         let on = |kind| signal(kind).map_err(|source| Failure::Runtime { source });
-        Ok(Self { interrupt: on(SignalKind::interrupt())?, terminate: on(SignalKind::terminate())? })
+        let mut signals = (on(SignalKind::interrupt())?, on(SignalKind::terminate())?);
+        let (first, receiver) = watch::channel(None);
+        tokio::spawn(async move {
+            if first.send(Some(next(&mut signals).await)).is_ok() {
+                let _ = timeout(REPEAT_WINDOW, ignore_all(&mut signals)).await;
+                next(&mut signals).await;
+            }
+            std::process::exit(EXIT_INTERRUPTED);
+        });
+        Ok(Self(receiver))
     }
 
-    /// Waits for the next one. Cancel safe.
-    pub(crate) async fn next(&mut self) -> &'static str {
+    /// Whether a signal has arrived. A loop that may never yield must check this, because it cannot be cancelled.
+    pub(crate) fn received(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    /// Waits for the first signal and returns its name. Cancel safe.
+    pub(crate) async fn wait(&self) -> &'static str {
+        let mut first = self.0.clone();
+        first.wait_for(Option::is_some).await.ok().and_then(|name| *name).unwrap_or_default()
+    }
+
+    /// Runs `work` to its end, or drops it and returns `None` when a signal arrives.
+    pub(crate) async fn cancel_on_signal<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            _ = self.interrupt.recv() => "SIGINT",
-            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.wait() => None,
+            result = work => Some(result),
         }
     }
 
-    /// From now on the next signal ends the process at once.
-    pub(crate) fn exit_on_next(mut self) {
-        tokio::spawn(async move {
-            self.next().await;
-            std::process::exit(EXIT_INTERRUPTED);
-        });
+    /// Makes the next signal exit the process immediately, even if it is the first one.
+    pub(crate) fn exit_on_next(self) {
+        drop(self.0);
+    }
+}
+
+async fn next((interrupt, terminate): &mut (Signal, Signal)) -> &'static str {
+    tokio::select! {
+        biased;
+        _ = interrupt.recv() => "SIGINT",
+        _ = terminate.recv() => "SIGTERM",
+    }
+}
+
+async fn ignore_all(signals: &mut (Signal, Signal)) {
+    loop {
+        next(signals).await;
     }
 }

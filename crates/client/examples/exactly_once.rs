@@ -1,8 +1,8 @@
-//! A worker that takes orders, and for each publishes one invoice and acks the order, in one step: exactly once.
+//! A worker that bills each order exactly once: it publishes the invoice and acks the order in one atomic commit.
 //!
-//! Run a cluster (`quorate dev`), then `cargo run -p quorate-client --example exactly_once [-- host:port …]`, in
-//! several terminals if you like. The first one publishes 1,000 orders. Kill workers and nodes as you please, and start
-//! them again: in the end `quorate topic describe invoices` has said 1,000.
+//! Start a cluster (`quorate dev`), then run `cargo run -p quorate-client --example exactly_once [-- host:port …]`, in
+//! several terminals if you like. The first run publishes 1,000 orders. You can kill and restart workers and nodes at
+//! any time: in the end, `quorate topic describe invoices` shows exactly 1,000 messages.
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_client::{
@@ -13,8 +13,8 @@ use quorate_client::{
 const ORDERS: &str = "orders-to-bill";
 const INVOICES: &str = "invoices";
 const SUBSCRIPTION: &str = "billing";
-/// Where the invoices are kept so that they can be counted: for a day.
-const KEPT_MS: u64 = 86_400_000;
+/// Invoices are retained for a day, so that you can count them.
+const RETENTION_MS: u64 = 86_400_000;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -24,8 +24,8 @@ async fn main() -> anyhow::Result<()> {
     }
     let client = Client::connect(&nodes, ClientOptions::default()).await?;
     client.create_topic(ORDERS, Default::default()).await?;
-    let kept = v1::TopicConfig { retention_ms: Some(KEPT_MS), ..Default::default() };
-    client.create_topic(INVOICES, kept).await?;
+    let config = v1::TopicConfig { retention_ms: Some(RETENTION_MS), ..Default::default() };
+    client.create_topic(INVOICES, config).await?;
     client.create_subscription(SUBSCRIPTION, Default::default(), &[(ORDERS, "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     if client.describe_topic(ORDERS).await?.topic.is_none_or(|topic| topic.next_offset == 0) {
@@ -39,7 +39,7 @@ async fn main() -> anyhow::Result<()> {
     loop {
         tokio::select! {
             biased;
-            Some((delivery, outcome)) = committing.next(), if !committing.is_empty() => settled(&delivery, outcome)?,
+            Some((delivery, outcome)) = committing.next(), if !committing.is_empty() => handle_outcome(&delivery, outcome)?,
             delivery = consumer.next() => {
                 let Some(delivery) = delivery.transpose()? else { return Ok(()) };
                 let invoice = Message::new(invoice_of(&delivery));
@@ -55,14 +55,15 @@ fn invoice_of(delivery: &Delivery) -> String {
     format!("invoice for {}", String::from_utf8_lossy(&delivery.message.payload))
 }
 
-fn settled<T>(delivery: &Delivery, outcome: Result<T, PublishError>) -> anyhow::Result<()> {
+fn handle_outcome<T>(delivery: &Delivery, outcome: Result<T, PublishError>) -> anyhow::Result<()> {
     match outcome {
         Ok(_) => println!("order {} is billed", delivery.offset),
-        // It was delivered again, perhaps to another worker: its invoice is theirs to write.
+        // The lease expired, so the order is redelivered and billed then, possibly by another worker.
         Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => {}
         Err(PublishError::Refused(refusal)) => anyhow::bail!("order {}: {refusal}", delivery.offset),
         Err(error) => {
-            // Billed or not: given back, it comes again if it was not, and is not there to be given back if it was.
+            // The outcome is unknown. A nack is safe: it requeues the order if the commit failed, and is stale
+            // otherwise.
             println!("order {}: {error}", delivery.offset);
             drop(delivery.nack());
         }

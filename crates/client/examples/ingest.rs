@@ -1,26 +1,28 @@
-//! Publishes the lines of a file, each once, though this program is killed and started again: a line's place in the file is
-//! its number.
+//! Publishes each line of a file exactly once, even across restarts, by using line numbers as sequence numbers.
 //!
-//! Run a cluster (`quorate dev`), then `cargo run -p quorate-client --example ingest -- FILE [host:port …]`. Kill it
-//! and nodes as you please, and start it again, also while the first one still runs: the newer one goes on, the older
-//! one is fenced. In the end `quorate topic describe lines` has said as many as the file has. `quorate publish lines
-//! --file FILE --lines --producer ingest --sequence 1` does the same without a program.
+//! Start a cluster (`quorate dev`), then run `cargo run -p quorate-client --example ingest -- FILE [host:port …]`. You
+//! can kill and restart the program and the nodes at any time. If two instances run, the newer one fences the older
+//! one. In the end, `quorate topic describe lines` shows one message per line.
+//!
+//! `quorate publish lines --file FILE --lines --producer ingest --sequence 1` does the same from the command line.
 
 use anyhow::Context;
-use quorate_client::{Client, ClientOptions, Confirmation, Message, Numbered, ProducerOptions, PublishError};
+use quorate_client::{
+    Client, ClientOptions, Confirmation, Message, ProducerOptions, PublishError, Sequenced,
+};
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader};
 
 const TOPIC: &str = "lines";
-/// Lines that may be unanswered.
+/// Maximum number of unconfirmed lines.
 const WINDOW: usize = 1_000;
-/// The cluster keeps so many answers. What is older need not be sent again: had it been refused, this program would have ended.
-const ANSWERS: u64 = 10_000;
+/// Number of results that the cluster caches. Older lines need no resending: a refusal would have stopped the program.
+const CACHED_RESULTS: u64 = 10_000;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let mut args = std::env::args().skip(1);
-    let path = args.next().context("which file?")?;
+    let path = args.next().context("usage: ingest FILE [host:port ...]")?;
     let mut nodes: Vec<String> = args.collect();
     if nodes.is_empty() {
         nodes.extend([7411, 7412, 7413].map(|port| format!("127.0.0.1:{port}")));
@@ -28,13 +30,9 @@ async fn main() -> anyhow::Result<()> {
     let client = Client::connect(&nodes, ClientOptions::default()).await?;
     client.create_topic(TOPIC, Default::default()).await?;
     let producer = client.producer("ingest", ProducerOptions::default()).await?;
-    println!(
-        "opened for the {}. time; {} lines were sent before",
-        producer.epoch(),
-        producer.last_sequence()
-    );
+    println!("producer epoch {}; {} lines were sent before", producer.epoch(), producer.last_sequence());
 
-    let first = producer.last_sequence().saturating_sub(ANSWERS) + 1;
+    let first = producer.last_sequence().saturating_sub(CACHED_RESULTS) + 1;
     let lines = BufReader::new(std::fs::File::open(&path).with_context(|| path.clone())?).lines();
     let mut waiting = VecDeque::new();
     for (number, line) in (1..).zip(lines).skip_while(|(number, _)| *number < first) {
@@ -42,18 +40,19 @@ async fn main() -> anyhow::Result<()> {
         if waiting.len() >= WINDOW
             && let Some(oldest) = waiting.pop_front()
         {
-            confirmed(oldest).await?;
+            wait_until_stored(oldest).await?;
         }
     }
     for sent in waiting {
-        confirmed(sent).await?;
+        wait_until_stored(sent).await?;
     }
-    println!("{path} is stored, line by line");
+    println!("all lines of {path} are stored");
     Ok(())
 }
 
-/// Stored now or before. Anything else ends the program: started again it finds out what became of the line.
-async fn confirmed(sent: Numbered<Confirmation>) -> anyhow::Result<()> {
+/// Succeeds if the line was stored, now or earlier. Any other result stops the program, and the next run resends the
+/// line.
+async fn wait_until_stored(sent: Sequenced<Confirmation>) -> anyhow::Result<()> {
     let number = sent.sequence();
     match sent.await {
         Ok(_) | Err(PublishError::Duplicate) => Ok(()),

@@ -1,4 +1,5 @@
-//! Sends a number every second on topic `amq.topic` with subject `ping`, and prints what comes back.
+//! Publishes a number every second to the topic `amq.topic` with the subject `ping`, and prints the messages it
+//! consumes.
 //!
 //! Run a cluster (`quorate dev`), then `cargo run -p quorate-client --example ping [-- host:port …]`.
 

@@ -20,14 +20,14 @@ async fn main() -> anyhow::Result<()> {
     let mut confirmations = FuturesUnordered::new();
     for number in 0..10_000_u32 {
         let message = Message::new(number.to_be_bytes().to_vec()).subject(format!("sensor.{}", number % 10));
-        // Waits only for room in the window; the order of these calls is the order of the topic.
+        // Waits only for room in the window. Messages are stored in the order of these calls.
         confirmations.push(publisher.send(TOPIC, message).await?);
     }
     let (mut confirmed, mut unknown) = (0, 0);
     while let Some(outcome) = confirmations.next().await {
         match outcome {
             Ok(_) => confirmed += 1,
-            // Stored or not: only the application can know whether sending it again does harm.
+            // The message may be stored. Only the application can decide whether a duplicate is acceptable.
             Err(PublishError::TimedOut { .. } | PublishError::Unknown) => unknown += 1,
             Err(error) => return Err(error.into()),
         }

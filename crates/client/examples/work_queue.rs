@@ -1,4 +1,4 @@
-//! Several workers share the jobs of one subscription. A job that fails is tried again; the third failure rejects it.
+//! Several workers share the jobs of one subscription. A failed job is retried, and rejected after its third failure.
 //!
 //! Run a cluster (`quorate dev`), then `cargo run -p quorate-client --example work_queue [-- host:port …]`.
 
@@ -26,7 +26,7 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn work(client: &Client, worker: u32) -> anyhow::Result<()> {
-    // A small credit: a worker takes no more than it works on soon, so that the others get the rest.
+    // A small credit limits how many jobs one worker holds, which spreads the work evenly.
     let mut consumer =
         client.consume(SUBSCRIPTION, ConsumerOptions { credit: 4, ..ConsumerOptions::default() }).await?;
     while let Some(delivery) = consumer.next().await {
@@ -38,7 +38,7 @@ async fn work(client: &Client, worker: u32) -> anyhow::Result<()> {
         };
         match settling.await {
             Ok(()) => println!("worker {worker}: position {} is settled", delivery.position),
-            // Somebody will get it again.
+            // The job may be redelivered.
             Err(error) => println!("worker {worker}: position {}: {error}", delivery.position),
         }
     }

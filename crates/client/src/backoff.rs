@@ -1,15 +1,15 @@
-//! Pauses between attempts.
+//! Exponential backoff between retries.
 
 use quorate_types::Entropy;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The first pause: about one round trip to another node.
-const FIRST: Duration = Duration::from_millis(50);
-/// The longest: an election takes a few seconds, and who waits much longer than it misses its end.
-const LONGEST: Duration = Duration::from_secs(2);
+/// The initial delay: about one round trip to another node.
+const DELAY_INITIAL: Duration = Duration::from_millis(50);
+/// The maximum delay. An election takes a few seconds, and a longer delay would notice its end late.
+const DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// Doubling pauses with jitter, so that the clients of a node that died do not come to the next one all at once.
+/// Exponential backoff with jitter, so that the clients of a failed node do not all reconnect at the same moment.
 pub(crate) struct Backoff {
     entropy: Arc<dyn Entropy>,
     next: Duration,
@@ -17,18 +17,18 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     pub(crate) fn new(entropy: Arc<dyn Entropy>) -> Self {
-        Self { entropy, next: FIRST }
+        Self { entropy, next: DELAY_INITIAL }
     }
 
-    /// After a success.
+    /// Returns to the initial delay. Called after a success.
     pub(crate) fn reset(&mut self) {
-        self.next = FIRST;
+        self.next = DELAY_INITIAL;
     }
 
-    /// The next pause: between half of its full length and all of it.
-    pub(crate) fn pause(&mut self) -> Duration {
+    /// Returns the next delay: a random value between half of its nominal length and all of it.
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let full = self.next;
-        self.next = (full * 2).min(LONGEST);
+        self.next = (full * 2).min(DELAY_MAX);
         let half = u64::try_from((full / 2).as_micros()).unwrap_or(u64::MAX).max(1);
         full / 2 + Duration::from_micros(self.entropy.next_u64() % half)
     }
@@ -46,15 +46,15 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_the_longest_and_begin_anew_after_a_success() {
+    fn delay_doubles_up_to_the_maximum_and_resets() {
         let mut backoff = Backoff::new(Arc::new(Fixed(0)));
-        let pauses: Vec<_> = (0..8).map(|_| backoff.pause()).collect();
-        assert_eq!(pauses[0], FIRST / 2);
-        assert_eq!(pauses[1], FIRST);
-        assert_eq!(pauses[7], LONGEST / 2);
+        let delays: Vec<_> = (0..8).map(|_| backoff.next_delay()).collect();
+        assert_eq!(delays[0], DELAY_INITIAL / 2);
+        assert_eq!(delays[1], DELAY_INITIAL);
+        assert_eq!(delays[7], DELAY_MAX / 2);
         backoff.reset();
-        assert_eq!(backoff.pause(), FIRST / 2);
+        assert_eq!(backoff.next_delay(), DELAY_INITIAL / 2);
         let mut late = Backoff::new(Arc::new(Fixed(u64::MAX)));
-        assert!(late.pause() <= FIRST);
+        assert!(late.next_delay() <= DELAY_INITIAL);
     }
 }

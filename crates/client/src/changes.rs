@@ -1,13 +1,13 @@
 //! Changes of topics, subscriptions and bindings, each made exactly once.
 //!
-//! A node can make a change long after the client gave up waiting for it and repeated it through another node. A purge that is made
-//! twice would drop messages that were published in between. So every change has a sequence number in a session, and all
-//! attempts of the change use the same number.
+//! A node can apply a change long after the client has timed out and retried it through another node. A purge that is
+//! applied twice would drop messages that were published in between. So every change has a sequence number in a
+//! session, and all attempts of the change use the same number.
 
 use crate::channel::Channel;
-use crate::client::{Called, Client};
+use crate::client::{CallOutcome, Client};
 use crate::error::CallError;
-use crate::layout::is_elsewhere;
+use crate::layout::is_wrong_shard;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1::admin_client::AdminClient;
 use quorate_wire::v1::publisher_client::PublisherClient;
@@ -24,7 +24,7 @@ const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// The session for changes on one shard. All clones of a client share it.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+pub(crate) struct ChangeSession {
     state: Mutex<State>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Changes {
 struct State {
     /// The session for the next change.
     open: Option<Session>,
-    /// A session in which a change may still be made late. It is closed before the next change.
+    /// A session in which a delayed change could still be applied. It is closed before the next change.
     abandoned: Option<u64>,
 }
 
@@ -44,7 +44,7 @@ struct Session {
 }
 
 impl ChangeError for CallError {
-    fn refused_because(&self) -> Option<Reason> {
+    fn refusal_reason(&self) -> Option<Reason> {
         match self {
             Self::Refused(refusal) => Some(refusal.reason),
             Self::TimedOut { .. } => None,
@@ -68,25 +68,25 @@ impl Client {
         F: Fn(AdminClient<Channel>, Q) -> A,
         A: Future<Output = Result<Response<Q::Response>, Status>>,
     {
-        if self.seems_alone() {
+        if self.may_be_single_shard() {
             let changed = self.change_shard(request.clone().with_shard(self.shard), &attempt).await;
-            if self.shard.is_some() || !is_elsewhere(&changed) {
+            if self.shard.is_some() || !is_wrong_shard(&changed) {
                 return changed;
             }
         }
         let shards = self.shards().await?;
-        if !shards.are_several() {
+        if !shards.is_sharded() {
             return self.change_shard(request, &attempt).await;
         }
         let attempt = &attempt;
-        let is_spread = |topic: String| async move { self.ask_spread(shards, &topic).await };
+        let is_spread = |topic: String| async move { self.fetch_is_spread(shards, &topic).await };
         let change_shard =
-            |shard, request| async move { self.part(shard).change_shard(request, attempt).await };
+            |shard, request| async move { self.shard_client(shard).change_shard(request, attempt).await };
         change_shards(&request, shards, is_spread, change_shard).await
     }
 
-    /// Makes a change exactly once on one shard, whichever nodes the client has to ask. Once this has returned a response, no
-    /// attempt can take effect any more.
+    /// Makes a change exactly once on one shard, retrying through other nodes if necessary. Once this has returned a
+    /// response, no earlier attempt can take effect.
     ///
     /// Changes of one shard are made one at a time.
     async fn change_shard<Q, F, A>(&self, request: Q, attempt: &F) -> Result<Q::Response, CallError>
@@ -98,10 +98,11 @@ impl Client {
         let mut state = self.changes.state.lock().await;
         loop {
             let session = self.session(&mut state).await?;
-            let number = v1::Number { session: session.id, sequence: session.next_sequence };
-            // Set before the call, because the caller can drop this future while the change is under way.
+            let request_id = v1::RequestId { session: session.id, sequence: session.next_sequence };
+            // Set before the call, because the caller can drop this future while the change is in flight.
             state.abandoned = Some(session.id);
-            let Called { result, repeated } = self.admin(request.clone().with_number(number), attempt).await;
+            let CallOutcome { result, retried } =
+                self.admin(request.clone().with_number(request_id), attempt).await;
             match &result {
                 Ok(_) => {
                     state.abandoned = None;
@@ -110,7 +111,7 @@ impl Client {
                 }
                 Err(CallError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => {
                     state.abandoned = None;
-                    if !repeated {
+                    if !retried {
                         // The session had ended before the only attempt, so the change was not made.
                         continue;
                     }
@@ -121,7 +122,7 @@ impl Client {
         }
     }
 
-    /// The session for the next change. Takes it out of `state`.
+    /// Takes the session for the next change out of `state`, or opens a new one.
     async fn session(&self, state: &mut State) -> Result<Session, CallError> {
         let timeout = (self.options.call_timeout * SESSION_TIMEOUT_PER_CALL).max(SESSION_TIMEOUT_MIN);
         if let Some(session) = state.abandoned {
@@ -132,23 +133,22 @@ impl Client {
             return Ok(session);
         }
         let request = v1::OpenSessionRequest {
-            namespace: self.here(),
+            namespace: self.namespace_name(),
             topic: String::new(),
             shard: self.shard,
             timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
         };
-        let opened = self.call(request, |channel, request| async move {
-            PublisherClient::new(channel).open_session(request).await
-        });
+        let opened =
+            self.call(request, async |channel, r| PublisherClient::new(channel).open_session(r).await);
         let id = opened.await.result?.session;
         Ok(Session { id, next_sequence: 1, last_used: Instant::now() })
     }
 
     async fn close_session(&self, session: u64) -> Result<(), CallError> {
-        let request = v1::CloseSessionRequest { namespace: self.here(), topic: String::new(), session };
-        let closed = self.call(request, |channel, request| async move {
-            PublisherClient::new(channel).close_session(request).await
-        });
+        let request =
+            v1::CloseSessionRequest { namespace: self.namespace_name(), topic: String::new(), session };
+        let closed =
+            self.call(request, async |channel, r| PublisherClient::new(channel).close_session(r).await);
         match closed.await.result {
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => Ok(()),
             // The session ended with its namespace.

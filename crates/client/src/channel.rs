@@ -1,4 +1,4 @@
-//! A connection to a node, with who uses it.
+//! A gRPC channel to a node that adds the client's credentials to every call.
 
 use crate::credentials::Credentials;
 use std::task::{Context, Poll};
@@ -6,7 +6,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::transport;
 
-/// A channel on which every call says who makes it. Cheap to clone.
+/// A channel that sets the `authorization` header of every call. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Channel {
     inner: transport::Channel,

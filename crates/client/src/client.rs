@@ -1,15 +1,15 @@
-//! The client itself: nodes, options, and calls with retry.
+//! The [`Client`] type, and the retry loop that all of its unary calls use.
 
 use crate::backoff::Backoff;
-use crate::changes::Changes;
+use crate::changes::ChangeSession;
 use crate::channel::Channel;
 use crate::consumer::{self, Consumer};
 use crate::error::{CallError, ConnectError, ConsumeError};
 use crate::layout::Layout;
+use crate::liveness::LivenessProbe;
 use crate::nodes::{Nodes, Route};
 use crate::options::{ClientOptions, ConsumerOptions, PublisherOptions};
 use crate::publisher::{self, Publisher};
-use crate::pulse::Pulse;
 use crate::requester::Requester;
 use crate::transport::Requests;
 use bytes::Bytes;
@@ -23,12 +23,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
-/// What a line carries in a second at least: half a megabit.
-const LINE_BYTES_PER_SECOND: usize = 64 << 10;
+/// The lowest bandwidth that timeouts allow for: half a megabit per second.
+const BYTES_PER_SECOND_MIN: usize = 64 << 10;
 
-/// How long a request of so many bytes may be on its way to a node, beside the time for the answer.
+/// Extra time allowed for sending a request of `bytes` over a slow link.
 pub(crate) fn sending_time(bytes: usize) -> Duration {
-    Duration::from_secs((bytes / LINE_BYTES_PER_SECOND) as u64)
+    Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64)
 }
 
 /// A handle to a cluster. Cheap to clone; all clones share their connections.
@@ -36,50 +36,52 @@ pub(crate) fn sending_time(bytes: usize) -> Duration {
 pub struct Client {
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) options: Arc<ClientOptions>,
-    pub(crate) changes: Arc<Changes>,
-    /// Begins with the first request.
+    /// The session that makes each change to a topic, subscription or binding apply exactly once.
+    pub(crate) changes: Arc<ChangeSession>,
+    /// Started by the first call of [`Client::request`].
     pub(crate) requester: Arc<OnceLock<Requester>>,
-    /// The shard that it is for; `None`: for whatever shards there are.
+    /// The shard selected with [`Client::on_shard`]. `None`: all shards.
     pub(crate) shard: Option<u32>,
+    /// Caches the namespace's number of shards, and which topics are spread over all shards.
     pub(crate) layout: Arc<Layout>,
-    /// Its clients for single shards, which change things under numbers of their own.
-    pub(crate) parts: Arc<Mutex<BTreeMap<u32, Client>>>,
+    /// Cached clients for single shards. Each has its own session for changes.
+    pub(crate) shard_clients: Arc<Mutex<BTreeMap<u32, Client>>>,
 }
 
-/// The outcome of a call, and whether an earlier attempt of it ended without an answer.
-pub(crate) struct Called<T> {
+/// The result of a call, and whether it was retried. If it was, an earlier attempt may have taken effect.
+pub(crate) struct CallOutcome<T> {
     pub(crate) result: Result<T, CallError>,
-    pub(crate) repeated: bool,
+    pub(crate) retried: bool,
 }
 
 impl Client {
-    /// A client of these nodes, one of which has answered.
+    /// Creates a client, and waits until one of the nodes responds.
     ///
     /// # Errors
-    /// [`ConnectError`] when an address is none, or no node answers within the call timeout.
+    /// [`ConnectError`] if an address is malformed, or if no node responds within the call timeout.
     pub async fn connect(nodes: &[impl AsRef<str>], options: ClientOptions) -> Result<Self, ConnectError> {
         let client = Self::new(nodes, options)?;
         client.status().await?;
         Ok(client)
     }
 
-    /// A client of these nodes that connects when first used. Needs a tokio runtime around it.
+    /// Creates a client that connects on first use. Must be called within a Tokio runtime.
     ///
     /// # Errors
     /// [`ConnectError`] if an address is malformed, or if credentials would be sent to it in plain text.
     pub fn new(nodes: &[impl AsRef<str>], options: ClientOptions) -> Result<Self, ConnectError> {
         let nodes = Nodes::new(nodes, &options, Requests::WithoutPasswords)?;
-        Ok(Self::over(nodes, Arc::new(options)))
+        Ok(Self::from_nodes(nodes, Arc::new(options)))
     }
 
-    /// The same client in another namespace.
+    /// Returns a client for another namespace that shares this client's connections.
     #[must_use]
     pub fn namespace(&self, namespace: &str) -> Self {
         let options = ClientOptions { namespace: namespace.to_owned(), ..(*self.options).clone() };
-        Self::over(Arc::clone(&self.nodes), Arc::new(options))
+        Self::from_nodes(Arc::clone(&self.nodes), Arc::new(options))
     }
 
-    /// Checks whether this client may send a new password, so that a program can fail before it asks a person for one.
+    /// Checks whether this client may send a new password, so that the caller can fail before prompting for it.
     ///
     /// # Errors
     /// [`ConnectError::Insecure`] if the password would be sent to another machine in plain text.
@@ -87,29 +89,36 @@ impl Client {
         Nodes::new(self.nodes.addresses(), &self.options, Requests::WithPasswords).map(drop)
     }
 
-    /// A client for a request that contains `password`. A new password is protected like credentials.
+    /// Returns a client for a request that contains `password`. The restrictions on sending credentials in plain
+    /// text also apply to a new password.
     pub(crate) fn for_password(&self, password: Option<&str>) -> Result<Self, CallError> {
         if password.is_none() || self.options.credentials.is_some() {
             return Ok(self.clone());
         }
         let nodes = Nodes::new(self.nodes.addresses(), &self.options, Requests::WithPasswords)
             .map_err(|error| CallError::Refused(Refusal::new(Reason::InvalidArgument, error.to_string())))?;
-        Ok(Self::over(nodes, Arc::clone(&self.options)))
+        Ok(Self::from_nodes(nodes, Arc::clone(&self.options)))
     }
 
-    fn over(nodes: Arc<Nodes>, options: Arc<ClientOptions>) -> Self {
-        let layout = Arc::new(Layout::of(&options.namespace));
-        let (changes, requester, parts) = (Arc::default(), Arc::default(), Arc::default());
-        Self { nodes, options, changes, requester, shard: None, layout, parts }
+    fn from_nodes(nodes: Arc<Nodes>, options: Arc<ClientOptions>) -> Self {
+        let layout = Arc::new(Layout::new(&options.namespace));
+        let (changes, requester, shard_clients) = (Arc::default(), Arc::default(), Arc::default());
+        Self { nodes, options, changes, requester, shard: None, layout, shard_clients }
     }
 
-    /// Another one of the same namespace, with conversations of its own.
-    pub(crate) fn alike(&self) -> Self {
+    /// Returns a client for the same namespace and shard that has its own sessions and its own inbox for replies.
+    pub(crate) fn with_own_sessions(&self) -> Self {
         let (nodes, options) = (Arc::clone(&self.nodes), Arc::clone(&self.options));
-        Self { layout: Arc::clone(&self.layout), shard: self.shard, ..Self::over(nodes, options) }
+        Self { layout: Arc::clone(&self.layout), shard: self.shard, ..Self::from_nodes(nodes, options) }
     }
 
-    /// A publisher. It connects with its first message.
+    /// Returns a clone whose attempt timeout and call timeout are `time`.
+    pub(crate) fn with_timeout(&self, time: Duration) -> Self {
+        let options = ClientOptions { attempt_timeout: time, call_timeout: time, ..(*self.options).clone() };
+        Self { options: Arc::new(options), ..self.clone() }
+    }
+
+    /// Creates a publisher. It connects when the first message is published.
     #[must_use]
     pub fn publisher(&self, options: PublisherOptions) -> Publisher {
         publisher::start(self.clone(), options)
@@ -120,8 +129,8 @@ impl Client {
     /// Cancel safe: dropping the future detaches from every shard that was already attached.
     ///
     /// # Errors
-    /// [`ConsumeError`] when it is refused (`SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`), or nothing took it within the call
-    /// timeout.
+    /// [`ConsumeError`] if the attach is refused (`SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`), or does not succeed
+    /// within the call timeout.
     pub async fn consume(
         &self,
         subscription: &str,
@@ -130,18 +139,18 @@ impl Client {
         consumer::start(self.clone(), subscription, options).await
     }
 
-    /// The namespace of its calls.
-    pub(crate) fn here(&self) -> String {
+    /// The name of this client's namespace.
+    pub(crate) fn namespace_name(&self) -> String {
         self.options.namespace.clone()
     }
 
-    /// For a connection to that node.
-    pub(crate) fn pulse(&self, address: &str) -> Pulse {
-        Pulse::new(Arc::clone(&self.nodes), address.to_owned(), self.options.ping_timeout)
+    /// Creates a liveness probe for a stream to the node at `address`.
+    pub(crate) fn liveness_probe(&self, address: &str) -> LivenessProbe {
+        LivenessProbe::new(Arc::clone(&self.nodes), address.to_owned(), self.options.ping_timeout)
     }
 
-    /// What nobody else is called, here or elsewhere.
-    pub(crate) fn draw_identity(&self) -> Bytes {
+    /// Returns 16 random bytes, for use as a globally unique ID.
+    pub(crate) fn random_identity(&self) -> Bytes {
         let entropy = &self.options.entropy;
         let halves = [entropy.next_u64(), entropy.next_u64()];
         halves.map(u64::to_le_bytes).concat().into()
@@ -151,8 +160,8 @@ impl Client {
         Backoff::new(Arc::clone(&self.options.entropy))
     }
 
-    /// Asks one node after the other until one decides or the call timeout is over. A large request has more time.
-    pub(crate) async fn call<Q, T, F, A>(&self, request: Q, attempt: F) -> Called<T>
+    /// Tries one node after another until the call succeeds, is refused, or times out. A large request gets more time.
+    pub(crate) async fn call<Q, T, F, A>(&self, request: Q, attempt: F) -> CallOutcome<T>
     where
         Q: Clone + prost::Message,
         F: Fn(Channel, Q) -> A,
@@ -161,32 +170,32 @@ impl Client {
         let started = Instant::now();
         let mut route = self.nodes.route();
         let mut backoff = self.backoff();
-        let mut repeated = false;
+        let mut retried = false;
         let sending = sending_time(request.encoded_len());
         let (limit, after) = (self.options.attempt_timeout + sending, self.options.call_timeout + sending);
         loop {
-            let asked = self.attempt(&mut route, limit, |channel| attempt(channel, request.clone()));
-            let last = match asked.await {
-                Ok(value) => return Called { result: Ok(value), repeated },
+            let response = self.attempt(&mut route, limit, |channel| attempt(channel, request.clone()));
+            let last = match response.await {
+                Ok(value) => return CallOutcome { result: Ok(value), retried },
                 Err(refusal) => refusal,
             };
             if last.reason.kind() == Kind::Refused {
                 if last.reason == Reason::WrongShard {
-                    self.layout.forget();
+                    self.layout.clear();
                 }
-                return Called { result: Err(CallError::Refused(last)), repeated };
+                return CallOutcome { result: Err(CallError::Refused(last)), retried };
             }
-            repeated = true;
-            let pause = backoff.pause();
+            retried = true;
+            let pause = backoff.next_delay();
             if started.elapsed() + pause >= after {
                 let error = CallError::TimedOut { after, nodes: self.nodes.names(), last };
-                return Called { result: Err(error), repeated };
+                return CallOutcome { result: Err(error), retried };
             }
             sleep(pause).await;
         }
     }
 
-    /// Asks the node that the route is at, and moves the route on if another one should be asked.
+    /// Calls the route's current node once. After a retryable error, advances the route to another node.
     async fn attempt<T, A>(
         &self,
         route: &mut Route,
@@ -197,7 +206,7 @@ impl Client {
         A: Future<Output = Result<Response<T>, Status>>,
     {
         let Some((address, channel)) = route.current() else {
-            route.move_on(None);
+            route.fail_over(None);
             return Err(Refusal::new(Reason::Unavailable, "no node is known"));
         };
         match timeout(limit, attempt(channel)).await {
@@ -206,13 +215,13 @@ impl Client {
                 let mut refusal = refusal_of(&status);
                 if refusal.reason.kind() != Kind::Refused {
                     refusal.message = format!("{address}: {}", refusal.message);
-                    route.move_on(leader_of(&status));
+                    route.fail_over(leader_of(&status));
                 }
                 Err(refusal)
             }
             Err(_) => {
                 let message = format!("{address} did not answer within {limit:?}");
-                route.move_on(None);
+                route.fail_over(None);
                 Err(Refusal::new(Reason::Unavailable, message))
             }
         }

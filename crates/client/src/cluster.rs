@@ -1,111 +1,97 @@
-//! Who is in the cluster, who leads, and who is about to stop.
+//! [`Client`] methods that show the state of the cluster and manage its nodes and leaders.
 
 use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::CallError;
-use crate::options::ClientOptions;
 use quorate_wire::v1::cluster_client::ClusterClient;
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
-use std::sync::Arc;
 use std::time::Duration;
 
-/// What a node may take to be drained, beyond the time that it is given for that.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// Added to the timeout of a drain, so that the node's response arrives before the client times out.
+const DRAIN_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 
 fn cluster(channel: Channel) -> ClusterClient<Channel> {
     ClusterClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
 }
 
 impl Client {
-    /// The cluster as the answering node sees it, with what is wrong.
+    /// Returns the state and the problems of the cluster, as seen by the responding node.
     ///
     /// # Errors
     /// [`CallError::TimedOut`] when no node answers.
     pub async fn status(&self) -> Result<v1::StatusResponse, CallError> {
-        let called = self.call(v1::StatusRequest {}, |channel, request| async move {
-            cluster(channel).status(request).await
-        });
-        called.await.result
+        self.call(v1::StatusRequest {}, async |channel, r| cluster(channel).status(r).await).await.result
     }
 
-    /// Every node in numbers, with at most `limit` topics and subscriptions of each, those that were created first. Rates are
-    /// differences between two calls.
+    /// Returns the statistics of every node, each with its `limit` oldest topics and subscriptions. To compute rates,
+    /// subtract the results of two calls.
     ///
     /// # Errors
     /// [`CallError::TimedOut`] when no node answers.
-    pub async fn figures(&self, limit: u32) -> Result<Vec<v1::NodeFigures>, CallError> {
-        let called = self.call(v1::FiguresRequest { limit }, |channel, request| async move {
-            cluster(channel).figures(request).await
-        });
+    pub async fn stats(&self, limit: u32) -> Result<Vec<v1::NodeStats>, CallError> {
+        let called =
+            self.call(v1::StatsRequest { limit }, async |channel, r| cluster(channel).stats(r).await);
         called.await.result.map(|response| response.nodes)
     }
 
-    /// Has a group's leader hand over to a node, or to the one that is best. Answers with the node that leads then.
+    /// Transfers the leadership of a group to `node`, or to the most up-to-date voter. Returns the ID of the new
+    /// leader.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a group that there is not, or a node that does not vote in it; [`CallError::TimedOut`].
+    /// `INVALID_ARGUMENT` if the group does not exist or the node is not one of its voters; [`CallError::TimedOut`].
     pub async fn transfer_leader(&self, group: u64, node: Option<u64>) -> Result<u64, CallError> {
         let request = v1::TransferLeaderRequest { group, node: node.unwrap_or_default() };
-        let called = self
-            .call(request, |channel, request| async move { cluster(channel).transfer_leader(request).await });
+        let called = self.call(request, async |channel, r| cluster(channel).transfer_leader(r).await);
         called.await.result.map(|answer| answer.node)
     }
 
-    /// Spreads the leaders over the nodes, and says which groups move.
+    /// Spreads leaders evenly over the nodes, and reports which replicas are moving.
     ///
     /// # Errors
     /// [`CallError::TimedOut`].
     pub async fn rebalance(&self) -> Result<v1::RebalanceResponse, CallError> {
-        let called = self.call(v1::RebalanceRequest {}, |channel, request| async move {
-            cluster(channel).rebalance(request).await
-        });
+        let called =
+            self.call(v1::RebalanceRequest {}, async |channel, r| cluster(channel).rebalance(r).await);
         called.await.result
     }
 
-    /// Makes a node ready to be stopped: others lead, clients go elsewhere, and each of its groups has a majority without it.
+    /// Prepares a node for shutdown: moves leadership and clients to other nodes, and checks that each of its groups
+    /// has a majority without it. The drain stays in effect for `duration`.
     ///
     /// # Errors
-    /// `QUORUM_AT_RISK` when a majority would be lost, and still would after `within`; `NODE_NOT_FOUND`; [`CallError::TimedOut`]
-    /// when another node is being drained all that time (`DRAIN_BUSY`), or the node does not answer.
+    /// `QUORUM_AT_RISK` if a group would still lose its majority after `timeout`; `NODE_NOT_FOUND`;
+    /// [`CallError::TimedOut`] if another node is being drained for the entire time (`DRAIN_BUSY`), or if the node does
+    /// not respond.
     pub async fn drain(
         &self,
         node: u64,
-        within: Duration,
-        lasts: Duration,
+        timeout: Duration,
+        duration: Duration,
     ) -> Result<v1::DrainResponse, CallError> {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let request = v1::DrainRequest { node, timeout_ms: ms(within), lasts_ms: ms(lasts) };
-        let called = self.patient(within + ANSWER_WITHIN);
-        let called =
-            called.call(request, |channel, request| async move { cluster(channel).drain(request).await });
-        called.await.result
+        let request = v1::DrainRequest { node, timeout_ms: ms(timeout), duration_ms: ms(duration) };
+        let client = self.with_timeout(timeout + DRAIN_TIMEOUT_MARGIN);
+        client.call(request, async |channel, r| cluster(channel).drain(r).await).await.result
     }
 
-    /// Lets a node serve that was drained.
+    /// Makes a drained node serve clients again.
     ///
     /// # Errors
     /// [`CallError::TimedOut`].
     pub async fn undrain(&self, node: u64) -> Result<(), CallError> {
-        let called = self.call(v1::UndrainRequest { node }, |channel, request| async move {
-            cluster(channel).undrain(request).await
-        });
+        let called =
+            self.call(v1::UndrainRequest { node }, async |channel, r| cluster(channel).undrain(r).await);
         called.await.result.map(drop)
     }
 
-    /// Has all that a node has go to others. It is in [`Self::status`] until it has nothing any more.
+    /// Starts moving all replicas off a node. [`Self::status`] lists the node until it has none left.
     ///
     /// # Errors
-    /// `QUORUM_AT_RISK` when too few would be left, or another node is away; `NODE_NOT_FOUND`; [`CallError::TimedOut`].
+    /// `QUORUM_AT_RISK` if too few nodes would remain or another node is down; `NODE_NOT_FOUND`;
+    /// [`CallError::TimedOut`].
     pub async fn remove_node(&self, node: u64) -> Result<(), CallError> {
-        let called = self.call(v1::RemoveNodeRequest { node }, |channel, request| async move {
-            cluster(channel).remove_node(request).await
-        });
+        let called = self
+            .call(v1::RemoveNodeRequest { node }, async |channel, r| cluster(channel).remove_node(r).await);
         called.await.result.map(drop)
-    }
-
-    /// The same client, whose calls may take so long.
-    fn patient(&self, time: Duration) -> Self {
-        let options = ClientOptions { attempt_timeout: time, call_timeout: time, ..(*self.options).clone() };
-        Self { options: Arc::new(options), ..self.clone() }
     }
 }

@@ -1,4 +1,4 @@
-//! What a commit settles and publishes.
+//! [`Commit`], a builder for settling and publishing messages atomically.
 
 use crate::consumer::Delivery;
 use crate::message::Message;
@@ -6,13 +6,14 @@ use bytes::Bytes;
 use quorate_wire::v1;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Deliveries to settle and messages to publish in one step: all of it happens, in one entry of the log, or nothing.
+/// Deliveries to settle and messages to publish atomically, in one log entry.
 ///
-/// A worker that takes a message, publishes what comes of it and acks it in one commit does so exactly once. When the commit is
-/// not done, the message is delivered again; when it is done, never. No crash of the worker or of any node makes a third case.
+/// Use it to process messages exactly once: ack a message and publish its results in one commit. If the commit fails,
+/// the message is redelivered. If it succeeds, the message is never redelivered. This also holds if the worker or a
+/// node crashes.
 ///
-/// It is a step of one shard. In a namespace with several, what it settles and publishes must belong on one (`CROSS_SHARD`): topics
-/// with one home, or topics that are spread by key and messages with one key.
+/// A commit can involve only one shard (`CROSS_SHARD`). In a namespace with several shards, use topics with the same
+/// home shard, or topics that are spread by key and messages with the same key.
 ///
 /// ```no_run
 /// # use quorate_client::{Commit, Consumer, Message, Publisher, PublishError, Reason};
@@ -22,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 ///     let invoice = Message::new(delivery.message.payload.clone());
 ///     match publisher.commit(Commit::new().ack(&delivery).publish("invoices", invoice)).await {
 ///         Ok(_) => {}
-///         // Somebody else has it by now: it is theirs to do.
+///         // The lease has expired, and the message is redelivered, possibly to another worker.
 ///         Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => {}
 ///         Err(error) => return Err(error.into()),
 ///     }
@@ -32,10 +33,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Commit {
-    /// By subscription, identity of the consumer, and epoch of its attach.
+    /// Settlements, keyed by subscription, consumer identity and attach epoch.
     settles: BTreeMap<(String, Bytes, u64), Vec<Settle>>,
     publishes: Vec<(String, Message)>,
-    /// Where the deliveries lie.
+    /// The shards of the deliveries.
     shards: BTreeSet<u32>,
     must_store: bool,
 }
@@ -49,39 +50,39 @@ struct Settle {
 }
 
 impl Commit {
-    /// A commit of nothing yet.
+    /// Creates an empty commit.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Acks a delivery with it. Do not settle the delivery in another way, unless the commit is refused.
+    /// Acks a delivery as part of the commit. Do not settle the delivery in another way, unless the commit is refused.
     #[must_use]
     pub fn ack(self, delivery: &Delivery) -> Self {
         self.settle(delivery, v1::Verdict::Ack)
     }
 
-    /// Returns a delivery to its place in the queue with it.
+    /// Nacks a delivery as part of the commit, which requeues it at its original position.
     #[must_use]
     pub fn nack(self, delivery: &Delivery) -> Self {
         self.settle(delivery, v1::Verdict::Nack)
     }
 
-    /// Takes a delivery away for good with it.
+    /// Rejects a delivery as part of the commit, which makes it a dead letter.
     #[must_use]
     pub fn reject(self, delivery: &Delivery) -> Self {
         self.settle(delivery, v1::Verdict::Reject)
     }
 
-    /// Publishes a message with it, behind those that were added before.
+    /// Publishes a message as part of the commit, after the messages that were added earlier.
     #[must_use]
     pub fn publish(mut self, topic: impl Into<String>, message: Message) -> Self {
         self.publishes.push((topic.into(), message));
         self
     }
 
-    /// Refuses the commit unless it stores each of its messages: with `ALREADY_PUBLISHED` if a topic knows a message by its id, and
-    /// with `UNROUTABLE` if no binding selects a message and its topic retains nothing.
+    /// Refuses the commit unless all of its messages are stored. It then fails with `ALREADY_PUBLISHED` if a topic
+    /// recognizes a message ID, and with `UNROUTABLE` if a message matches no binding and its topic has no retention.
     #[must_use]
     pub fn must_store(self) -> Self {
         Self { must_store: true, ..self }
@@ -89,17 +90,17 @@ impl Commit {
 
     fn settle(mut self, delivery: &Delivery, verdict: v1::Verdict) -> Self {
         self.shards.insert(delivery.shard());
-        let settles = self.settles.entry(delivery.holder()).or_default();
+        let settles = self.settles.entry(delivery.lease_holder()).or_default();
         settles.push(Settle { position: delivery.position, attempt: delivery.attempt, verdict });
         self
     }
 
-    /// The shards whose deliveries it settles.
+    /// The shards of the deliveries that the commit settles.
     pub(crate) fn shards(&self) -> BTreeSet<u32> {
         self.shards.clone()
     }
 
-    /// As it is sent: the settles in as few ranges as possible, and the messages.
+    /// Splits the commit into its settlements, merged into as few ranges as possible, and its messages.
     pub(crate) fn into_parts(self) -> (v1::Commit, Vec<(String, Message)>) {
         let settle = |((subscription, identity, epoch), settles)| v1::CommitSettle {
             subscription,
@@ -112,7 +113,7 @@ impl Commit {
     }
 }
 
-/// What is named twice stays so: it is refused.
+/// Merges consecutive positions into ranges. Duplicates are kept, so that the node refuses the commit.
 fn ranges(mut settles: Vec<Settle>) -> Vec<v1::Settlement> {
     settles.sort_by_key(|settle| settle.position);
     let mut ranges: Vec<v1::Settlement> = Vec::new();
@@ -143,7 +144,7 @@ mod tests {
     use v1::Verdict::{Ack, Nack};
 
     #[test]
-    fn deliveries_that_follow_each_other_are_one_range_and_what_is_named_twice_stays_so() {
+    fn consecutive_deliveries_are_merged_and_duplicates_are_kept() {
         let settles = [(7, 1, Ack), (5, 1, Ack), (6, 1, Ack), (8, 2, Ack), (9, 2, Nack), (7, 1, Ack)];
         let settles =
             settles.map(|(position, attempt, verdict)| Settle { position, attempt, verdict }).to_vec();

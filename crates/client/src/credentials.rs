@@ -17,16 +17,16 @@ pub struct Credentials(Arc<RwLock<HeaderValue>>);
 /// Credentials that cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CredentialsError {
-    /// The name of the user has a colon.
-    #[error("the name of a user has no colon")]
+    /// The user name contains a colon.
+    #[error("a user name must not contain a colon")]
     User,
-    /// The token is none.
-    #[error("the token has characters that no token has: it is one line of printable ASCII")]
+    /// The token contains invalid characters.
+    #[error("invalid token: it must be one line of printable ASCII")]
     Token,
 }
 
 impl Credentials {
-    /// A user with a password (RFC 7617).
+    /// Creates credentials from a user name and a password (RFC 7617).
     ///
     /// # Errors
     /// [`CredentialsError::User`].
@@ -35,24 +35,24 @@ impl Credentials {
             return Err(CredentialsError::User);
         }
         let pair = STANDARD.encode(format!("{user}:{password}"));
-        Self::of(&format!("Basic {pair}")).ok_or(CredentialsError::User)
+        Self::from_header(&format!("Basic {pair}")).ok_or(CredentialsError::User)
     }
 
-    /// A token (RFC 6750).
+    /// Creates credentials from a bearer token (RFC 6750).
     ///
     /// # Errors
     /// [`CredentialsError::Token`].
     pub fn token(token: &str) -> Result<Self, CredentialsError> {
-        Self::of(&format!("Bearer {}", token.trim())).ok_or(CredentialsError::Token)
+        Self::from_header(&format!("Bearer {}", token.trim())).ok_or(CredentialsError::Token)
     }
 
-    fn of(header: &str) -> Option<Self> {
+    fn from_header(header: &str) -> Option<Self> {
         let mut header = HeaderValue::from_str(header).ok()?;
         header.set_sensitive(true);
         Some(Self(Arc::new(RwLock::new(header))))
     }
 
-    /// From the next call on all clients with these credentials, or a clone of them, send those.
+    /// Replaces these credentials and all of their clones. Clients send the new value from their next call on.
     pub fn replace(&self, with: &Self) {
         let header = with.header();
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = header;
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_are_sent_and_not_shown() {
+    fn credentials_are_sent_but_not_printed() {
         let ann = Credentials::password("ann", "p:w").unwrap();
         assert_eq!(ann.header(), "Basic YW5uOnA6dw==");
         let shown = format!("{ann:?} {:?}", ann.header());

@@ -1,27 +1,27 @@
-//! Dead letters: messages that a subscription has given up and keeps.
+//! Redrives and discards dead letters: failed messages that a subscription no longer delivers, but still stores.
 
 use crate::client::Client;
 use crate::error::CallError;
 use quorate_types::Reason;
 use quorate_wire::v1;
 
-/// What [`Client::redrive`] did.
+/// The result of [`Client::redrive`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Redriven {
-    /// How many dead letters returned to the queue of their subscription.
+pub struct RedriveResult {
+    /// Number of dead letters that were requeued.
     pub messages: u64,
-    /// Others are left because the backlog of the subscription is full. They can be redriven when consumers have settled some
-    /// messages.
+    /// Some dead letters remain because the subscription's backlog is full. Redrive them after consumers have settled
+    /// some messages.
     pub is_full: bool,
 }
 
 impl Client {
-    /// Delivers dead letters of a subscription again: each is appended to the end of the queue exactly once. No attempt is counted,
-    /// and there is no time to live.
+    /// Appends dead letters of a subscription to the end of its queue, each exactly once, with no attempts counted and
+    /// no time to live.
     ///
-    /// `letters`: which, by their numbers, in ascending order and at most 10,000 ranges. [`Client::peek`] with the state
-    /// [`v1::PeekState::Dead`] lists them. Empty: all that exist now, on all shards. In a namespace with several shards, numbers are
-    /// counted per shard, so ranges are refused with `WRONG_SHARD` unless a shard is chosen ([`Client::on_shard`]).
+    /// `ranges` selects dead letters by number: at most 10,000 ranges, in ascending order. [`Client::peek`] with
+    /// [`v1::PeekState::Dead`] shows the numbers. An empty list selects all current dead letters on all shards. Each
+    /// shard has its own numbers, so in a namespace with several shards, ranges require [`Client::on_shard`].
     ///
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer. The messages that
@@ -29,15 +29,16 @@ impl Client {
     pub async fn redrive(
         &self,
         subscription: &str,
-        letters: &[v1::DeadLetterRange],
-    ) -> Result<Redriven, CallError> {
-        self.redrive_from(subscription, letters, false).await
+        ranges: &[v1::DeadLetterRange],
+    ) -> Result<RedriveResult, CallError> {
+        self.redrive_from(subscription, ranges, false).await
     }
 
-    /// Returns messages that wait in a subscription of a dead-letter topic to the subscriptions that gave them up, as [`Client::redrive`]
-    /// does. Messages that are no dead letters, or that consumers hold, stay.
+    /// Like [`Client::redrive`], but for a subscription of a dead-letter topic: moves its queued messages back to the
+    /// subscriptions that dead-lettered them. Leased messages and messages that are not dead letters are skipped.
     ///
-    /// `positions`: which, by their positions, in ascending order and at most 10,000 ranges. Empty: all, on all shards.
+    /// `positions` selects the messages: at most 10,000 ranges, in ascending order. An empty list selects all, on all
+    /// shards.
     ///
     /// # Errors
     /// As [`Client::redrive`]. `PERMISSION_DENIED` unless the user may configure all names of the namespace.
@@ -45,88 +46,88 @@ impl Client {
         &self,
         subscription: &str,
         positions: &[v1::DeadLetterRange],
-    ) -> Result<Redriven, CallError> {
+    ) -> Result<RedriveResult, CallError> {
         self.redrive_from(subscription, positions, true).await
     }
 
     async fn redrive_from(
         &self,
         subscription: &str,
-        letters: &[v1::DeadLetterRange],
+        ranges: &[v1::DeadLetterRange],
         to_origin: bool,
-    ) -> Result<Redriven, CallError> {
-        let mut redriven = Redriven::default();
-        for part in self.parts_for(letters).await? {
-            let mut letters = letters.to_vec();
-            loop {
-                let request = v1::RedriveDeadLettersRequest {
-                    namespace: self.here(),
-                    subscription: subscription.to_owned(),
-                    letters: letters.clone(),
-                    to_origin,
-                    number: None,
-                    shard: None,
-                };
-                let changed = part.change(request, |mut admin, request| async move {
-                    admin.redrive_dead_letters(request).await
-                });
-                let left = match changed.await {
-                    Ok(response) => {
-                        redriven.messages += response.messages;
-                        response.left
-                    }
-                    Err(CallError::Refused(refusal)) if refusal.reason == Reason::BacklogFull => {
-                        redriven.is_full = true;
-                        None
-                    }
-                    Err(error) => return Err(error),
-                };
-                let Some(left) = left else { break };
-                letters = remaining(letters, left);
-            }
-        }
-        Ok(redriven)
+    ) -> Result<RedriveResult, CallError> {
+        let step = |client: Self, ranges| async move {
+            let (namespace, subscription) = (self.namespace_name(), subscription.to_owned());
+            let request = v1::RedriveDeadLettersRequest {
+                namespace,
+                subscription,
+                ranges,
+                to_origin,
+                ..Default::default()
+            };
+            let done =
+                client.change(request, async |mut admin, r| admin.redrive_dead_letters(r).await).await?;
+            Ok((done.messages, done.remaining))
+        };
+        self.in_steps(ranges, step).await
     }
 
-    /// Deletes dead letters of a subscription, and returns how many. `letters` as with [`Client::redrive`].
+    /// Deletes dead letters of a subscription, and returns their number. See [`Client::redrive`] for `ranges`.
     ///
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer.
     pub async fn discard(
         &self,
         subscription: &str,
-        letters: &[v1::DeadLetterRange],
+        ranges: &[v1::DeadLetterRange],
     ) -> Result<u64, CallError> {
-        let mut messages = 0;
-        for part in self.parts_for(letters).await? {
-            let mut letters = letters.to_vec();
-            loop {
-                let request = v1::DiscardDeadLettersRequest {
-                    namespace: self.here(),
-                    subscription: subscription.to_owned(),
-                    letters: letters.clone(),
-                    number: None,
-                    shard: None,
-                };
-                let changed = part.change(request, |mut admin, request| async move {
-                    admin.discard_dead_letters(request).await
-                });
-                let response = changed.await?;
-                messages += response.messages;
-                let Some(left) = response.left else { break };
-                letters = remaining(letters, left);
-            }
-        }
-        Ok(messages)
+        let step = |client: Self, ranges| async move {
+            let (namespace, subscription) = (self.namespace_name(), subscription.to_owned());
+            let request =
+                v1::DiscardDeadLettersRequest { namespace, subscription, ranges, ..Default::default() };
+            let done =
+                client.change(request, async |mut admin, r| admin.discard_dead_letters(r).await).await?;
+            Ok((done.messages, done.remaining))
+        };
+        Ok(self.in_steps(ranges, step).await?.messages)
     }
 
-    /// A client for each shard on which all dead letters are meant; this client if only some are, or if it is for one shard.
-    async fn parts_for(&self, letters: &[v1::DeadLetterRange]) -> Result<Vec<Self>, CallError> {
-        if self.shard().is_some() || !letters.is_empty() {
+    /// Repeats `step` on each shard until all ranges are done or the backlog is full. A step returns the number of
+    /// messages that it has handled, and the rest of the range in which it stopped.
+    async fn in_steps<F>(
+        &self,
+        ranges: &[v1::DeadLetterRange],
+        step: impl Fn(Self, Vec<v1::DeadLetterRange>) -> F,
+    ) -> Result<RedriveResult, CallError>
+    where
+        F: Future<Output = Result<(u64, Option<v1::DeadLetterRange>), CallError>>,
+    {
+        let mut result = RedriveResult::default();
+        for client in self.clients_for(ranges).await? {
+            let mut next = Some(ranges.to_vec());
+            while let Some(ranges) = next.take() {
+                match step(client.clone(), ranges.clone()).await {
+                    Ok((messages, rest)) => {
+                        result.messages += messages;
+                        next = rest.map(|rest| remaining_ranges(ranges, rest));
+                    }
+                    Err(CallError::Refused(refusal)) if refusal.reason == Reason::BacklogFull => {
+                        result.is_full = true
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(result)
+    }
+
+    /// Returns one client per shard if `ranges` is empty and no shard is selected. Otherwise returns this client.
+    async fn clients_for(&self, ranges: &[v1::DeadLetterRange]) -> Result<Vec<Self>, CallError> {
+        if self.shard().is_some() || !ranges.is_empty() {
             return Ok(vec![self.clone()]);
         }
         let shards = self.shards().await?;
-        Ok(if shards.are_several() {
+        Ok(if shards.is_sharded() {
             shards.numbers().map(|s| self.on_shard(s)).collect()
         } else {
             vec![self.clone()]
@@ -134,10 +135,11 @@ impl Client {
     }
 }
 
-/// The ranges of the next request: the rest of the one where the last request stopped, and those after it.
-fn remaining(letters: Vec<v1::DeadLetterRange>, left: v1::DeadLetterRange) -> Vec<v1::DeadLetterRange> {
-    let later = letters.into_iter().filter(|range| range.first > left.last);
-    std::iter::once(left).chain(later).collect()
+/// Returns the ranges for the next request: the rest of the range in which the last request stopped, and all later
+/// ranges.
+fn remaining_ranges(ranges: Vec<v1::DeadLetterRange>, rest: v1::DeadLetterRange) -> Vec<v1::DeadLetterRange> {
+    let later = ranges.into_iter().filter(|range| range.first > rest.last);
+    std::iter::once(rest).chain(later).collect()
 }
 
 #[cfg(test)]
@@ -145,10 +147,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_request_begins_where_the_last_one_stopped() {
+    fn next_request_resumes_where_the_last_one_stopped() {
         let range = |first, last| v1::DeadLetterRange { first, last };
         let all = vec![range(0, 5), range(8, 20), range(30, 31)];
-        assert_eq!(remaining(all, range(15, 20)), [range(15, 20), range(30, 31)]);
-        assert_eq!(remaining(Vec::new(), range(7, 9)), [range(7, 9)]);
+        assert_eq!(remaining_ranges(all, range(15, 20)), [range(15, 20), range(30, 31)]);
+        assert_eq!(remaining_ranges(Vec::new(), range(7, 9)), [range(7, 9)]);
     }
 }

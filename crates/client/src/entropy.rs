@@ -1,4 +1,4 @@
-//! Where randomness comes from when the caller brings none.
+//! The default source of randomness.
 
 use quorate_types::Entropy;
 use rand::Rng;
@@ -8,7 +8,10 @@ use rand::Rng;
 pub struct OsEntropy;
 
 impl Entropy for OsEntropy {
-    #[expect(clippy::disallowed_methods, reason = "this is the seam that the rule points to")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is the implementation that the lint tells other code to use"
+    )]
     fn next_u64(&self) -> u64 {
         rand::rng().next_u64()
     }

@@ -1,17 +1,17 @@
-//! What may go wrong, by operation.
+//! The client's error types, one per operation.
 
 use quorate_types::Refusal;
 use quorate_wire::AddressError;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Why a client could not be made.
+/// Why a client could not be created.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConnectError {
     /// The list of nodes is empty.
     #[error("no node given: name at least one as host:port")]
     NoNodes,
-    /// One of the nodes is no address.
+    /// A node address is malformed.
     #[error(transparent)]
     Address(#[from] AddressError),
     /// A password or token would be sent to another machine without encryption.
@@ -30,23 +30,23 @@ pub enum ConnectError {
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CallError {
-    /// Decided; asking again is no use until something else changes. The reason is stable.
+    /// The cluster refused the call, and an immediate retry would fail too. The reason code is stable.
     #[error("{0}")]
     Refused(Refusal),
-    /// No node could do it in time. Whether a change was done is not known.
-    #[error("gave up after {after:?}, having asked {nodes}; last: {last}")]
+    /// No node completed the call in time. The outcome of a change is unknown.
+    #[error("timed out after {after:?}, tried {nodes}; last: {last}")]
     TimedOut {
-        /// How long it was tried.
+        /// The timeout of the call.
         after: Duration,
-        /// Which nodes are known.
+        /// The addresses of the configured nodes.
         nodes: String,
-        /// What the last attempt ended with.
+        /// The error of the last attempt.
         last: Refusal,
     },
 }
 
 impl CallError {
-    /// The refusal in it.
+    /// The refusal or, after a timeout, the error of the last attempt.
     #[must_use]
     pub fn refusal(&self) -> &Refusal {
         match self {
@@ -55,53 +55,55 @@ impl CallError {
     }
 }
 
-/// Why a message is not confirmed.
+/// Why a message was not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PublishError {
-    /// Decided: it is not stored.
+    /// The message was refused and is not stored.
     #[error("{0}")]
     Refused(Refusal),
-    /// It could not even be sent in time: it is not stored and never will be. Of a batch this is said of a part: what was sent before may
-    /// be stored.
-    #[error("not sent within {after:?}: no node took it; it is not stored{}", because(last))]
+    /// The message could not be sent in time. It is not stored and never will be. In a batch, messages that were sent
+    /// earlier may be stored.
+    #[error("not sent within {after:?}: no node accepted the message; it is not stored{}", because(last))]
     NotSent {
         /// The publisher's timeout.
         after: Duration,
-        /// What the last attempt to send anything ended with, if one did.
+        /// The publisher's most recent error, if any.
         last: Option<Refusal>,
     },
-    /// It was sent, and not answered in time. It may be stored already, or become so while the publisher lives, which goes
-    /// on trying.
+    /// The message was sent, but not confirmed in time. It may already be stored, or be stored later, because the
+    /// publisher keeps retrying.
     #[error("not confirmed within {after:?}: it may or may not be stored{}", because(last))]
     TimedOut {
         /// The publisher's timeout.
         after: Duration,
-        /// What the last attempt to send anything ended with, if one did.
+        /// The publisher's most recent error, if any.
         last: Option<Refusal>,
     },
-    /// It was sent, the answer was lost, and the cluster has forgotten the publisher meanwhile. It may be stored; sending it
-    /// again may store it twice.
-    #[error("the session ended before the answer came: it may or may not be stored")]
+    /// The message was sent, but the response was lost and the publisher's session has since ended. The message may be
+    /// stored, so publishing it again can create a duplicate.
+    #[error("the session ended before the message was confirmed: it may or may not be stored")]
     Unknown,
-    /// Of a producer: the number was used so long ago that the answer is gone. It was stored or refused then, and is not stored
-    /// again.
-    #[error("done before under the same number, so long ago that its answer is gone; it is not stored again")]
+    /// A producer reused a sequence number whose result is no longer cached. The original message was stored or
+    /// refused, and this one is not stored.
+    #[error(
+        "the sequence number was already used and its result is no longer cached; the message is not stored again"
+    )]
     Duplicate,
-    /// The publisher was closed, or its runtime shut down. If it had been sent, it may be stored.
+    /// The publisher was closed, or its runtime shut down. A message that had been sent may be stored.
     #[error("the publisher is closed")]
     Closed,
 }
 
-/// Why a request has no reply.
+/// Why a request got no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RequestError {
-    /// The request was not published, or it is not known whether it was.
+    /// Publishing the request failed, or its outcome is unknown.
     #[error(transparent)]
     Publish(#[from] PublishError),
-    /// No reply came in time: nobody consumed the request, or the reply was lost.
+    /// No reply arrived in time: the request was not consumed, or the reply was lost.
     #[error("no reply within {after:?}{}", if *.stored { "; the request may be stored and processed" } else { ": no node was reached, the request is not stored" })]
     TimedOut {
-        /// How long it was waited.
+        /// The timeout of the request.
         after: Duration,
         /// Whether the request may be stored.
         stored: bool,
@@ -111,48 +113,48 @@ pub enum RequestError {
 /// Why consuming ended.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConsumeError {
-    /// The subscription is not there (any more), or the consumer may not attach.
+    /// The subscription does not exist, or the consumer is not allowed to attach.
     #[error("{0}")]
     Refused(Refusal),
-    /// Attaching for the first time took too long.
+    /// The first attach timed out.
     #[error("could not attach within {after:?}; last: {last}")]
     TimedOut {
-        /// How long it was tried.
+        /// The timeout of the attach.
         after: Duration,
-        /// What the last attempt ended with.
+        /// The error of the last attempt.
         last: Refusal,
     },
-    /// A node delivered what is no message.
-    #[error("position {position} of the subscription is not a readable message; it stays unsettled")]
+    /// A node delivered bytes that are not a valid message.
+    #[error("the message at position {position} of the subscription is malformed; it stays unsettled")]
     Malformed {
-        /// Where.
+        /// Position of the message in the subscription.
         position: u64,
     },
 }
 
-/// Why a message is not known to be settled.
+/// Why a settlement failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SettleError {
-    /// The lease was not held any more: it had expired, and the message is delivered again, or was.
-    #[error("{stale} of {count} messages settled together were not leased to this consumer any more")]
+    /// The lease had expired, so the message has been or will be redelivered.
+    #[error("{stale} of {count} messages settled together were no longer leased to this consumer")]
     Stale {
-        /// Messages that were settled as one range, this one among them.
+        /// Number of messages in the range that was settled, including this one.
         count: u64,
-        /// How many of them were stale. When fewer than all: this one may or may not be.
+        /// Number of stale messages in the range. If it is less than `count`, this message may or may not be stale.
         stale: u64,
     },
-    /// Decided: not settled.
+    /// The settlement was refused, and the message is not settled.
     #[error("{0}")]
     Refused(Refusal),
-    /// The connection was lost first.
-    #[error("the consumer was detached before the answer came{}", if *.sent { ": it may or may not be settled" } else { ": it is not settled" })]
+    /// The connection was lost before the settlement was confirmed.
+    #[error("the consumer was detached before the settlement was confirmed{}", if *.sent { ": the message may or may not be settled" } else { ": the message is not settled" })]
     Detached {
-        /// Whether it had been sent: only then may it be settled.
+        /// Whether the settlement had been sent. If not, the message is certainly not settled.
         sent: bool,
     },
 }
 
-/// What an operator needs to know most: a full disk or a missing majority does not go away by waiting.
+/// Formats the cause of a timeout, such as a full disk or a lost quorum, which an operator has to fix.
 fn because(last: &Option<Refusal>) -> String {
     last.as_ref().map(|last| format!("; last: {last}")).unwrap_or_default()
 }

@@ -1,14 +1,14 @@
-//! Fuzz targets of what nodes answer: see docs/fuzzing.md.
+//! Fuzz targets for responses from nodes. See docs/development/fuzzing.md.
 
 use crate::message::{Message, numbered};
-use crate::reader::stored;
+use crate::reader::decode_run;
 use prost::Message as _;
 use quorate_fuzz::{Source, run};
 use quorate_wire::v1;
 
-fn run_of(source: &mut Source<'_>) -> v1::Run {
+fn arbitrary_run(source: &mut Source<'_>) -> v1::Run {
     let message = |source: &mut Source<'_>| {
-        let mut bytes = source.fields(|bytes| v1::Message::decode(bytes).is_ok());
+        let mut bytes = source.protobuf_message(|bytes| v1::Message::decode(bytes).is_ok());
         if source.one_in(4) {
             source.damage(&mut bytes);
         }
@@ -22,17 +22,17 @@ fn run_of(source: &mut Source<'_>) -> v1::Run {
     }
 }
 
-/// Messages that a node delivers: each is one, or it is said of it that it is none.
+/// Every delivered message is either decoded or reported as malformed.
 #[test]
 fn fuzz_delivered() {
     run!(|source, seen| {
-        let run = run_of(source);
-        seen.valid();
+        let run = arbitrary_run(source);
+        seen.count_valid();
         let (first, count) = (run.first_offset, run.messages.len());
         assert_eq!(numbered(first, run.messages.clone()).count(), count);
-        let read: Vec<_> = stored(None, run).collect();
+        let read: Vec<_> = decode_run(None, run).collect();
         assert_eq!(read.len(), count);
-        seen.damaged(read.iter().all(Result::is_ok));
+        seen.count_damaged(read.iter().all(Result::is_ok));
         for message in read.into_iter().flatten() {
             assert!(message.offset >= first);
             let _ = message.message.trace_parent();

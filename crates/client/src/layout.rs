@@ -1,9 +1,10 @@
-//! How a namespace is laid out over shards, as far as a client has asked.
+//! A cache of a namespace's layout: its number of shards, and which topics are spread over all of them. A topic that is
+//! not spread is stored on its *home shard*.
 //!
-//! A client that says no shard is right where there is one, and is told `WRONG_SHARD` where there are several: so nothing is asked
-//! for before that. What a publisher must know with each message is kept, until a node says that it is not so any more. What
-//! is kept wrongly costs a refusal: the shards themselves refuse what does not belong on them. Changes, consumers and readers
-//! would leave a shard out by a wrong number, so they ask each time.
+//! A request without a shard succeeds if the namespace has one shard, so the client fetches the layout only after a
+//! `WRONG_SHARD` refusal. Publishers use the cache for every message. A stale entry only costs a retry, because a shard
+//! refuses messages that do not belong on it, which clears the cache. Admin changes, consumers and readers would
+//! silently skip a shard if the count were stale, so they always fetch it.
 
 use crate::client::Client;
 use crate::error::CallError;
@@ -13,35 +14,35 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Topics of which it is kept whether they are spread. A client that publishes to more asks for some of them again.
+/// Maximum number of cached topics. The topic cache is cleared when it is full.
 const TOPICS_MAX: usize = 10_000;
 
-/// Of one namespace.
+/// The cached layout of one namespace.
 #[derive(Debug, Default)]
 pub(crate) struct Layout {
-    /// How many shards it has; 0: not known.
+    /// Number of shards, or 0 if unknown.
     shards: AtomicU32,
     spread: Mutex<BTreeMap<String, bool>>,
 }
 
 impl Layout {
-    /// Of the namespace of that name, of which `default` has one shard, always.
-    pub(crate) fn of(namespace: &str) -> Self {
+    /// Creates an empty cache. The namespace `default` is known to have one shard.
+    pub(crate) fn new(namespace: &str) -> Self {
         let is_default = namespace.is_empty() || namespace == NamespaceName::DEFAULT;
         Self { shards: AtomicU32::new(u32::from(is_default)), spread: Mutex::default() }
     }
 
-    /// How many shards, if it is known.
+    /// The cached number of shards.
     pub(crate) fn shards(&self) -> Option<Shards> {
         Shards::new(self.shards.load(Ordering::Relaxed)).ok()
     }
 
-    fn note_shards(&self, shards: Shards) {
+    fn set_shards(&self, shards: Shards) {
         self.shards.store(shards.count(), Ordering::Relaxed);
     }
 
-    /// Something is not where it was said to be.
-    pub(crate) fn forget(&self) {
+    /// Clears the cache, after a node has reported that it is wrong.
+    pub(crate) fn clear(&self) {
         self.shards.store(0, Ordering::Relaxed);
         self.spread().clear();
     }
@@ -54,7 +55,7 @@ impl Layout {
         self.spread().get(topic).copied()
     }
 
-    fn note_spread(&self, topic: &str, is_spread: bool) {
+    fn set_spread(&self, topic: &str, is_spread: bool) {
         let mut spread = self.spread();
         if spread.len() >= TOPICS_MAX {
             spread.clear();
@@ -64,102 +65,109 @@ impl Layout {
 }
 
 impl Client {
-    /// The same client for one shard of the namespace, counted from 0: what it asks for is about that shard alone, and its
-    /// consumers, readers, publishers and producers are of that shard.
+    /// Returns a client for one shard of the namespace, counted from 0. Its calls, consumers, readers, publishers and
+    /// producers use only that shard.
     #[must_use]
     pub fn on_shard(&self, shard: u32) -> Self {
-        Self { shard: Some(shard), ..self.alike() }
+        Self { shard: Some(shard), ..self.with_own_sessions() }
     }
 
-    /// The shard that this client is for, if it is for one: [`Client::on_shard`].
+    /// The shard that was selected with [`Client::on_shard`], if any.
     #[must_use]
     pub fn shard(&self) -> Option<u32> {
         self.shard
     }
 
-    /// How many shards the namespace has.
+    /// Fetches the number of shards of the namespace.
     ///
     /// # Errors
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn shards(&self) -> Result<Shards, CallError> {
-        let request = v1::DescribeNamespaceRequest { namespace: self.here() };
-        let called =
-            self.admin(request, |mut admin, request| async move { admin.describe_namespace(request).await });
+        let request = v1::DescribeNamespaceRequest { namespace: self.namespace_name() };
+        let called = self.admin(request, async |mut admin, r| admin.describe_namespace(r).await);
         let groups = called.await.result?.namespace.unwrap_or_default().groups.len();
         let shards = Shards::new(u32::try_from(groups).unwrap_or(u32::MAX)).map_err(|error| {
-            CallError::Refused(Refusal::new(Reason::NotReady, format!("a newer cluster: {error}")))
+            CallError::Refused(Refusal::new(
+                Reason::NotReady,
+                format!("the cluster is newer than this client: {error}"),
+            ))
         })?;
-        self.layout.note_shards(shards);
+        self.layout.set_shards(shards);
         Ok(shards)
     }
 
-    /// Whether nothing is known that speaks against asking without a shard.
-    pub(crate) fn seems_alone(&self) -> bool {
-        self.shard.is_some() || self.layout.shards().is_none_or(|shards| !shards.are_several())
+    /// Whether a request may succeed on a single shard: one is selected, or the namespace is not known to have several.
+    pub(crate) fn may_be_single_shard(&self) -> bool {
+        self.shard.is_some() || self.layout.shards().is_none_or(|shards| !shards.is_sharded())
     }
 
-    /// Its client for one shard, always the same.
-    pub(crate) fn part(&self, shard: u32) -> Self {
-        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
-        parts.entry(shard).or_insert_with(|| self.on_shard(shard)).clone()
+    /// Returns the cached client for one shard.
+    pub(crate) fn shard_client(&self, shard: u32) -> Self {
+        let mut clients = self.shard_clients.lock().unwrap_or_else(PoisonError::into_inner);
+        clients.entry(shard).or_insert_with(|| self.on_shard(shard)).clone()
     }
 
-    /// A client for each shard, in order; itself where it is for one, or there is one.
-    pub(crate) async fn each_shard(&self) -> Result<Vec<Self>, CallError> {
+    /// Returns one client per shard, in order. Returns only this client if a shard is selected or the namespace has
+    /// one.
+    pub(crate) async fn shard_clients(&self) -> Result<Vec<Self>, CallError> {
         if self.shard.is_some() {
             return Ok(vec![self.clone()]);
         }
         let shards = self.shards().await?;
-        Ok(if shards.are_several() {
-            shards.numbers().map(|n| self.part(n)).collect()
+        Ok(if shards.is_sharded() {
+            shards.numbers().map(|n| self.shard_client(n)).collect()
         } else {
             vec![self.clone()]
         })
     }
 
-    /// The shard of a message with that key (or, without one, that id) to a topic; `None`: of several shards any one. As far
-    /// as it is kept.
+    /// Computes the shard of a message from the cached layout. Returns `None` if any shard will do.
     pub(crate) async fn shard_of_message(
         &self,
         topic: &str,
         key: &[u8],
         id: &str,
     ) -> Result<Option<u32>, CallError> {
-        let shards = self.kept_shards().await?;
+        let shards = self.get_or_fetch_shards().await?;
         let is_spread = match self.layout.is_spread(topic) {
             Some(is_spread) => is_spread,
             None => {
-                let found = self.ask_spread(shards, topic).await?;
+                let found = self.fetch_is_spread(shards, topic).await?;
                 if let Some(is_spread) = found {
-                    self.layout.note_spread(topic, is_spread);
+                    self.layout.set_spread(topic, is_spread);
                 }
-                // A topic that is not there comes to be on its home, if it does.
+                // A topic that does not exist yet would be created automatically on its home shard.
                 found.unwrap_or(false)
             }
         };
         if !is_spread {
-            return Ok(Some(shards.home_of(topic)));
+            return Ok(Some(shards.home_shard(topic)));
         }
-        // The same message comes to the same shard when it is sent again, where its id is known.
-        Ok(shards.of_key(key).or_else(|| shards.of_key(id.as_bytes())))
+        // Without a key, use the message ID, so that a retry reaches the shard that can detect the duplicate.
+        Ok(shards.shard_for_key(key).or_else(|| shards.shard_for_key(id.as_bytes())))
     }
 
-    /// How many shards there are, if it is kept.
-    pub(crate) fn kept_shard_count(&self) -> Option<Shards> {
+    /// The cached number of shards.
+    pub(crate) fn cached_shards(&self) -> Option<Shards> {
         self.layout.shards()
     }
 
-    /// How many shards there are, as far as it is kept.
-    pub(crate) async fn kept_shards(&self) -> Result<Shards, CallError> {
+    /// Returns the number of shards, and fetches it if it is not cached.
+    pub(crate) async fn get_or_fetch_shards(&self) -> Result<Shards, CallError> {
         match self.layout.shards() {
             Some(shards) => Ok(shards),
             None => self.shards().await,
         }
     }
 
-    /// Whether a topic is spread over all shards, as its home shard has it now; `None` if the home shard does not have it.
-    pub(crate) async fn ask_spread(&self, shards: Shards, topic: &str) -> Result<Option<bool>, CallError> {
-        match self.part(shards.home_of(topic)).describe_topic(topic).await {
+    /// Asks a topic's home shard whether the topic is spread over all shards. Returns `None` if the topic does not
+    /// exist.
+    pub(crate) async fn fetch_is_spread(
+        &self,
+        shards: Shards,
+        topic: &str,
+    ) -> Result<Option<bool>, CallError> {
+        match self.shard_client(shards.home_shard(topic)).describe_topic(topic).await {
             Ok(found) => {
                 let config = found.topic.unwrap_or_default().config.unwrap_or_default();
                 Ok(Some(config.spread_by_key))
@@ -170,8 +178,8 @@ impl Client {
     }
 }
 
-/// Whether a refusal says that a namespace has several shards, or others than was thought.
-pub(crate) fn is_elsewhere<T>(result: &Result<T, CallError>) -> bool {
+/// Whether a call failed with `WRONG_SHARD`, which means that the client's idea of the layout was wrong.
+pub(crate) fn is_wrong_shard<T>(result: &Result<T, CallError>) -> bool {
     matches!(result, Err(CallError::Refused(refusal)) if refusal.reason == Reason::WrongShard)
 }
 
@@ -180,22 +188,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_forgotten_together_and_of_default_all_is_known() {
-        let layout = Layout::of("shop");
+    fn clear_resets_the_cache_and_default_namespace_has_one_shard() {
+        let layout = Layout::new("shop");
         assert_eq!((layout.shards(), layout.is_spread("orders")), (None, None));
-        layout.note_shards(Shards::new(3).unwrap());
-        layout.note_spread("orders", true);
+        layout.set_shards(Shards::new(3).unwrap());
+        layout.set_spread("orders", true);
         assert_eq!(layout.shards().map(Shards::count), Some(3));
         assert_eq!(layout.is_spread("orders"), Some(true));
-        layout.forget();
+        layout.clear();
         assert_eq!((layout.shards(), layout.is_spread("orders")), (None, None));
-        assert_eq!(["", "default"].map(|name| Layout::of(name).shards()), [Some(Shards::ONE); 2]);
+        assert_eq!(["", "default"].map(|name| Layout::new(name).shards()), [Some(Shards::ONE); 2]);
     }
 
     #[test]
-    fn what_is_kept_of_topics_is_bounded() {
-        let layout = Layout::of("shop");
-        (0..=TOPICS_MAX).for_each(|n| layout.note_spread(&n.to_string(), false));
+    fn topic_cache_is_bounded() {
+        let layout = Layout::new("shop");
+        (0..=TOPICS_MAX).for_each(|n| layout.set_spread(&n.to_string(), false));
         assert_eq!(layout.spread().len(), 1);
     }
 }

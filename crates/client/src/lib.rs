@@ -22,11 +22,11 @@
 //! # }
 //! ```
 //!
-//! A [`Producer`] stores each message once even if the program is killed and restarted. A worker that acks a message and publishes
-//! its results in one [`Commit`] does its work exactly once.
+//! A [`Producer`] stores each message once even if the program is killed and restarted. A worker that acks a message
+//! and publishes its results in one [`Commit`] does its work exactly once.
 //!
-//! A client knows several nodes and fails over when one of them fails. A [`Publisher`] then resends without creating duplicates, and
-//! a [`Consumer`] attaches again automatically. The README has complete programs.
+//! A client knows several nodes and fails over when one of them fails. A [`Publisher`] then resends without creating
+//! duplicates, and a [`Consumer`] attaches again automatically. `docs/clients/rust.md` has complete programs.
 
 // A caller must be able to name every type that it receives or passes.
 #![deny(unnameable_types)]
@@ -46,13 +46,13 @@ mod entropy;
 mod error;
 #[cfg(test)]
 mod fuzz;
+mod inspect;
 mod layout;
-mod look;
+mod liveness;
 mod message;
 mod nodes;
 mod options;
 mod publisher;
-mod pulse;
 mod quotas;
 mod reader;
 #[cfg(doctest)]
@@ -64,21 +64,21 @@ mod transport;
 mod users;
 
 pub use backup::{
-    BackupError, BackupItem, BackupReader, BackupWriter, CopiedNamespace, CopiedShard, CopySource,
-    FormatError, RestoreError, Restored,
+    BackupError, BackupItem, BackupReader, BackupSource, BackupWriter, FormatError, NamespaceSummary,
+    RestoreError, RestoredNamespace, ShardSummary,
 };
 pub use bytes::Bytes;
 pub use client::Client;
 pub use commit::Commit;
-pub use consumer::{Attachment, Consumer, Delivery, Settling};
+pub use consumer::{Attachment, Consumer, Delivery, SettleFuture};
 pub use credentials::{Credentials, CredentialsError};
-pub use dead_letters::Redriven;
+pub use dead_letters::RedriveResult;
 pub use entropy::OsEntropy;
 pub use error::{CallError, ConnectError, ConsumeError, PublishError, RequestError, SettleError};
-pub use look::{PeekOptions, PeekPage, Peeked, PeekedState, TraceRoute, Traced};
+pub use inspect::{MessageTrace, PeekOptions, PeekPage, PeekedMessage, PeekedState, TraceRoute};
 pub use message::{Message, MessageDecodeError, Receipt};
 pub use options::{ClientOptions, ConsumerOptions, ProducerOptions, PublisherOptions, SeekTo, Start};
-pub use publisher::{BatchConfirmation, CommitConfirmation, Confirmation, Numbered, Producer, Publisher};
+pub use publisher::{BatchConfirmation, CommitConfirmation, Confirmation, Producer, Publisher, Sequenced};
 pub use quorate_types::{
     Entropy, GroupId, Kind, LogId, Millis, NodeId, Reason, Refusal, Shards, ShardsError, TraceParent,
     TraceParentError,

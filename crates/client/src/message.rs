@@ -1,103 +1,104 @@
-//! Messages and receipts as users see them.
+//! The public [`Message`] and [`Receipt`] types, and their conversion to and from protobuf.
 
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId, Millis, TraceParent};
 use quorate_wire::v1;
 use std::time::Duration;
 
-/// What is published and consumed.
+/// A message to publish, or one that was consumed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
     /// Routing key: words separated by dots, at most 255 bytes.
     pub subject: String,
-    /// What it is about, for order per key.
+    /// Key for per-key ordering and compaction.
     pub key: Bytes,
-    /// In order; a name may occur more than once.
+    /// Headers, in order. A name may occur more than once.
     pub headers: Vec<(String, Bytes)>,
     /// The content.
     pub payload: Bytes,
-    /// For the publisher's own use; and a topic with a window of message ids knows the message again by it.
+    /// Optional ID. A topic with a message ID window uses it to detect duplicates.
     pub message_id: String,
-    /// How long it may wait to be processed, from when it may be delivered; zero: as long as its topic says, or for ever.
+    /// Time to live, counted from when the message is due. Zero: only the topic's TTL applies.
     pub ttl: Duration,
-    /// Not delivered before this time; 0: at once.
+    /// Earliest delivery time. 0: not scheduled.
     pub deliver_at: Millis,
-    /// Not delivered before so long after it was stored. Of two times the later counts.
+    /// Delay between storing and delivering the message. If `deliver_at` is set too, the later time applies.
     pub delay: Duration,
-    /// 0 to 9, for subscriptions with priorities: the higher comes first.
+    /// Priority from 0 to 9. Subscriptions with priorities deliver higher ones first.
     pub priority: u8,
 }
 
 impl Message {
-    /// A message with this content and nothing else.
+    /// Creates a message that has only a payload.
     pub fn new(payload: impl Into<Bytes>) -> Self {
         Self { payload: payload.into(), ..Self::default() }
     }
 
-    /// With this routing key.
+    /// Sets the routing key.
     #[must_use]
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
         self.subject = subject.into();
         self
     }
 
-    /// With this key.
+    /// Sets the key for per-key ordering and compaction.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = key.into();
         self
     }
 
-    /// With one more header.
+    /// Appends a header.
     #[must_use]
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.headers.push((name.into(), value.into()));
         self
     }
 
-    /// As a part of this trace, which nodes follow it by if they tell a collector: another context in it is replaced.
+    /// Sets the `traceparent` header, replacing an existing one. Nodes that export traces add their spans to this
+    /// trace.
     #[must_use]
     pub fn trace(mut self, parent: TraceParent) -> Self {
         self.headers.retain(|(name, _)| name != TraceParent::HEADER);
         self.header(TraceParent::HEADER, parent.to_string())
     }
 
-    /// The trace that it is a part of, and the span that published it: the parent of what its consumer does.
+    /// The trace and span that published the message. Use it as the parent of the consumer's spans.
     #[must_use]
     pub fn trace_parent(&self) -> Option<TraceParent> {
         let (_, value) = self.headers.iter().find(|(name, _)| name == TraceParent::HEADER)?;
         TraceParent::parse(value).ok()
     }
 
-    /// With this id: then it is a publish of its own.
+    /// Sets the ID for duplicate detection. A message with an ID is stored and confirmed individually.
     #[must_use]
     pub fn message_id(mut self, id: impl Into<String>) -> Self {
         self.message_id = id.into();
         self
     }
 
-    /// Of no use any more when it has waited for so long.
+    /// Sets the time to live: the message expires if it waits this long in a subscription.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// To be delivered at this time.
+    /// Schedules the message for delivery at `time`.
     #[must_use]
     pub fn deliver_at(mut self, time: Millis) -> Self {
         self.deliver_at = time;
         self
     }
 
-    /// To be delivered so long after it was stored.
+    /// Schedules the message for delivery `delay` after it is stored.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
         self.delay = delay;
         self
     }
 
-    /// With this priority, 0 to 9.
+    /// Sets the priority, from 0 to 9.
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
         self.priority = priority;
@@ -109,14 +110,15 @@ impl Message {
     }
 }
 
-/// Consecutive messages with their numbers. A node that counts beyond what there is brings down nobody.
+/// Pairs messages with consecutive numbers from `first`. Saturates, so that a bad `first` from a node cannot cause a
+/// panic.
 pub(crate) fn numbered(first: u64, messages: Vec<Bytes>) -> impl Iterator<Item = (u64, Bytes)> {
     (0..).zip(messages).map(move |(after, message)| (first.saturating_add(after), message))
 }
 
-/// A node sent what is no message.
+/// A node sent bytes that are not a valid message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a readable message")]
+#[error("malformed message")]
 pub struct MessageDecodeError;
 
 impl From<Message> for v1::Message {
@@ -143,22 +145,23 @@ impl From<v1::Message> for Message {
     }
 }
 
-/// Says that messages are synced on a majority of disks and routed to every matching subscription.
+/// Confirms that messages are synced to disk on a majority of nodes and routed to every matching subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// Offset of the (first) message in its topic.
     pub offset: u64,
-    /// How many messages this receipt is for, at dense offsets.
+    /// Number of messages that this receipt confirms. Their offsets are consecutive.
     pub count: u32,
-    /// How many subscriptions got at least one message of the request that carried this one.
+    /// Number of subscriptions that received at least one message of the request that contained this one.
     pub routed: u32,
-    /// The replicated log…
+    /// The Raft group that stores the messages.
     pub group: GroupId,
-    /// …and the entry in it that holds them.
+    /// The log entry that contains the messages.
     pub log_id: LogId,
-    /// The topic knew the message by its id: it was stored before, as all of this receipt says.
+    /// The topic recognized the message ID and did not store the message again. The other fields describe the original
+    /// publish.
     pub duplicate: bool,
-    /// How many of the messages were stored nowhere and are gone: no binding matched them, and the topic retains nothing.
+    /// Number of messages that were discarded because no binding matched them and the topic has no retention.
     pub discarded: u32,
 }
 
@@ -182,7 +185,7 @@ mod tests {
     use prost::Message as _;
 
     #[test]
-    fn a_message_survives_the_wire() {
+    fn message_round_trips_through_protobuf() {
         let message =
             Message::new("p").subject("a.b").key("k").header("h", "1").header("h", "2").message_id("i");
         let message = message.ttl(Duration::from_secs(9)).deliver_at(Millis::new(5)).priority(7);

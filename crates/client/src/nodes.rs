@@ -1,4 +1,6 @@
-//! The nodes that a client knows, and the choice among them.
+//! The nodes that a client knows, and failover between them.
+//!
+//! An error can contain a *leader hint*: the address of the node to try next.
 
 use crate::channel::Channel;
 use crate::error::ConnectError;
@@ -12,24 +14,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Leader hints may name nodes that the caller did not list: at most so many are kept, so that a confused cluster cannot
-/// fill the memory.
+/// Maximum number of unlisted nodes to remember from leader hints, so that a misbehaving cluster cannot exhaust memory.
 const HINTED_MAX: usize = 64;
 
-/// Whether a node is there.
-pub(crate) type Asked = Shared<BoxFuture<'static, bool>>;
+/// A health check in progress. Resolves to `true` if the node is alive.
+pub(crate) type HealthCheck = Shared<BoxFuture<'static, bool>>;
 
 /// All nodes, with one shared connection to each that is in use.
 pub(crate) struct Nodes {
     addresses: Vec<String>,
     channels: Mutex<BTreeMap<String, Channel>>,
     /// The health checks in flight. All streams to a silent node share one check.
-    asked: Mutex<BTreeMap<String, WeakShared<BoxFuture<'static, bool>>>>,
+    health_checks: Mutex<BTreeMap<String, WeakShared<BoxFuture<'static, bool>>>>,
     transport: Transport,
     entropy: Arc<dyn Entropy>,
 }
 
-/// One user's place in the list: it stays with a node while that works.
+/// The node that one call or stream is using. It stays with that node until the node fails.
 pub(crate) struct Route {
     nodes: Arc<Nodes>,
     index: usize,
@@ -54,37 +55,38 @@ impl Nodes {
         Ok(Arc::new(Self {
             addresses,
             channels: Mutex::new(channels),
-            asked: Mutex::default(),
+            health_checks: Mutex::default(),
             transport,
             entropy: Arc::clone(&options.entropy),
         }))
     }
 
-    /// A place to begin, at random, so that many clients spread over the nodes.
+    /// Creates a route that starts at a random node, so that clients spread evenly over the nodes.
     pub(crate) fn route(self: &Arc<Self>) -> Route {
         let count = self.addresses.len() as u64;
         let index = usize::try_from(self.entropy.next_u64() % count).unwrap_or(0);
         Route { nodes: Arc::clone(self), index, hinted: None }
     }
 
-    /// Whether a node says within `patience`, over a new connection, that it is there. One that takes the connection and hangs up has as
-    /// many as it may, and is there all the same.
-    pub(crate) fn ask(&self, address: &str, patience: Duration) -> Asked {
-        let mut all = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(asked) = all.get(address).and_then(WeakShared::upgrade).filter(|a| a.peek().is_none()) {
-            return asked;
+    /// Checks over a new connection whether a node responds within `check_timeout`. A node that accepts the connection
+    /// and closes it is at its connection limit, and counts as alive.
+    pub(crate) fn check_health(&self, address: &str, check_timeout: Duration) -> HealthCheck {
+        let mut all = self.health_checks.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(check) = all.get(address).and_then(WeakShared::upgrade).filter(|a| a.peek().is_none()) {
+            return check;
         }
-        // Of a node that hangs nothing is heard: it must not look like one that refuses.
-        let options = ChannelOptions { connect_timeout: 2 * patience, ..self.transport.options.clone() };
+        // A hung node must fail by the check's timeout. An earlier connect error would make it look like a node that
+        // refuses connections.
+        let options = ChannelOptions { connect_timeout: 2 * check_timeout, ..self.transport.options.clone() };
         let channel = self.transport.connect.channel(address, &options);
         let (connect, node) = (Arc::clone(&self.transport.connect), address.to_owned());
-        let answers = async move {
+        let is_alive = async move {
             let Ok(channel) = channel else { return false };
             quorate_wire::ping(channel).await.is_ok() || connect.probe(&node).await.is_ok()
         };
-        let asked = async move { timeout(patience, answers).await.unwrap_or(false) }.boxed().shared();
-        all.extend(asked.downgrade().map(|weak| (address.to_owned(), weak)));
-        asked
+        let check = async move { timeout(check_timeout, is_alive).await.unwrap_or(false) }.boxed().shared();
+        all.extend(check.downgrade().map(|weak| (address.to_owned(), weak)));
+        check
     }
 
     /// The addresses that the client was created with.
@@ -92,7 +94,7 @@ impl Nodes {
         &self.addresses
     }
 
-    /// For messages: all that were listed.
+    /// The configured addresses as one string, for error messages.
     pub(crate) fn names(&self) -> String {
         self.addresses.join(", ")
     }
@@ -111,7 +113,7 @@ impl Route {
         Some((address, channel))
     }
 
-    /// On to this node, if it was listed: one that was not may be out of reach from here.
+    /// Switches to `address` if it is a configured node. Other addresses may be unreachable from this client.
     pub(crate) fn prefer(&mut self, address: &str) {
         if let Some(index) = self.nodes.addresses.iter().position(|a| a == address) {
             self.index = index;
@@ -119,8 +121,8 @@ impl Route {
         }
     }
 
-    /// The one in use failed: on to the one that `leader` names, or to the next of the list.
-    pub(crate) fn move_on(&mut self, leader: Option<&str>) {
+    /// Leaves a failed node for the hinted `leader`, or otherwise for the next configured node.
+    pub(crate) fn fail_over(&mut self, leader: Option<&str>) {
         let was_hinted = self.hinted.take();
         if let Some(leader) = leader.filter(|l| !l.is_empty() && was_hinted.as_deref() != Some(l)) {
             if let Some(index) = self.nodes.addresses.iter().position(|a| a == leader)
@@ -129,7 +131,7 @@ impl Route {
                 self.index = index;
                 return;
             }
-            if self.adopt(leader) {
+            if self.add_hinted_node(leader) {
                 self.hinted = Some(leader.to_owned());
                 return;
             }
@@ -137,7 +139,8 @@ impl Route {
         self.index = (self.index + 1) % self.nodes.addresses.len();
     }
 
-    fn adopt(&self, address: &str) -> bool {
+    /// Opens a channel to an unlisted node from a leader hint. Returns whether the hint can be followed.
+    fn add_hinted_node(&self, address: &str) -> bool {
         let mut channels = self.nodes.channels();
         if self.nodes.addresses.iter().any(|a| a == address) {
             return false;
@@ -160,20 +163,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_route_goes_round_and_follows_a_hint_once() {
+    async fn route_cycles_through_nodes_and_follows_a_hint_once() {
         let nodes = Nodes::new(&["a:1", "b:2", "c:3"], &ClientOptions::default(), Requests::WithoutPasswords)
             .unwrap();
         let mut route = Route { nodes, index: 0, hinted: None };
         let at = |route: &Route| route.current().unwrap().0.to_owned();
-        route.move_on(None);
+        route.fail_over(None);
         assert_eq!(at(&route), "b:2");
-        route.move_on(Some("a:1"));
+        route.fail_over(Some("a:1"));
         assert_eq!(at(&route), "a:1");
-        route.move_on(Some("new:9"));
+        route.fail_over(Some("new:9"));
         assert_eq!(at(&route), "new:9");
-        route.move_on(Some("new:9"));
-        assert_eq!(at(&route), "b:2", "a hint that failed is not followed again at once");
-        route.move_on(Some("not an address"));
+        route.fail_over(Some("new:9"));
+        assert_eq!(at(&route), "b:2", "a hint that just failed must not be followed again");
+        route.fail_over(Some("not an address"));
         assert_eq!(at(&route), "c:3");
         route.prefer("b:2");
         route.prefer("not listed:1");
@@ -187,13 +190,13 @@ mod tests {
             let options = ClientOptions { credentials: credentials.clone(), insecure, ..Default::default() };
             let mut route =
                 Nodes::new(&["127.0.0.1:1"], &options, Requests::WithoutPasswords).unwrap().route();
-            route.move_on(Some("192.0.2.1:1"));
+            route.fail_over(Some("192.0.2.1:1"));
             assert_eq!(route.current().unwrap().0, expected);
         }
     }
 
     #[tokio::test]
-    async fn a_list_with_no_or_bad_addresses_is_refused() {
+    async fn empty_or_malformed_address_list_is_rejected() {
         let none: [&str; 0] = [];
         assert_eq!(
             Nodes::new(&none, &ClientOptions::default(), Requests::WithoutPasswords).err(),

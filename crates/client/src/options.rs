@@ -8,20 +8,20 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How a [`crate::Client`] behaves.
+/// Options of a [`crate::Client`].
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// Where all names are looked up. Default `default`.
+    /// The namespace of all topics and subscriptions that the client names. Default `default`.
     pub namespace: String,
-    /// How long a call may take in all, over all its attempts. Default 15 s: longer than an election.
+    /// Total timeout of a call, including all retries. Default 15 s, which is longer than an election.
     pub call_timeout: Duration,
-    /// How long one node may take to answer before the next one is asked. Default 5 s. For each 64 KiB of a request there is a second
-    /// more, here and in all: it may go over a slow line.
+    /// How long to wait for one node before trying the next. Default 5 s. To allow for slow links, this timeout and
+    /// `call_timeout` grow by one second for each 64 KiB of a request.
     pub attempt_timeout: Duration,
-    /// How long a node that owes a publisher or consumer an answer, and says nothing, may take to say that it is there before
-    /// it is taken for one that hangs, and left for the next. More than three round trips. Default 1 s.
+    /// Timeout of the health check that a publisher or consumer sends when a response is overdue. If the check times
+    /// out, the client fails over to another node. Must be longer than three round trips. Default 1 s.
     pub ping_timeout: Duration,
-    /// How connections behave.
+    /// Options of the gRPC connections.
     pub channel: ChannelOptions,
     /// Connects with TLS over TCP, using these certificates. Default: none, so `connect` is used.
     pub tls: Option<ClientTls>,
@@ -32,7 +32,7 @@ pub struct ClientOptions {
     /// Allows sending passwords and tokens to other machines without `tls`. Set this only if something else encrypts the
     /// traffic, such as a service mesh. Default false.
     pub insecure: bool,
-    /// Spreads reconnects. Default: the operating system's randomness.
+    /// Randomness for backoff jitter, node selection and IDs. Default: the operating system's.
     pub entropy: Arc<dyn Entropy>,
 }
 
@@ -67,22 +67,22 @@ impl fmt::Debug for ClientOptions {
     }
 }
 
-/// Where a new binding begins. Only the first binding of a topic to a subscription may begin in the past.
+/// Where a new binding starts. Only the first binding between a topic and a subscription can start in the past.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// With what is published from now on.
+    /// Start with messages that are published from now on.
     #[default]
     Latest,
-    /// With everything that the topic keeps.
+    /// Start at the oldest retained message.
     Earliest,
-    /// With this offset, or the first one kept after it.
+    /// Start at the first retained message at or after this offset.
     Offset(u64),
-    /// With the first message kept that was stored at this time or later.
+    /// Start at the first retained message that was stored at or after this time.
     Time(Millis),
 }
 
 impl Start {
-    pub(crate) fn message(self) -> Option<v1::Start> {
+    pub(crate) fn to_proto(self) -> Option<v1::Start> {
         let from = match self {
             Self::Latest => return None,
             Self::Earliest => v1::start::From::Offset(0),
@@ -93,24 +93,24 @@ impl Start {
     }
 }
 
-/// Where a subscription is moved.
+/// The target of [`crate::Client::seek_subscription`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum SeekTo {
-    /// To the end: it begins with what is published from now on.
+    /// The end of each topic: the subscription receives only new messages.
     #[default]
     Latest,
-    /// To everything that its topics keep.
+    /// The oldest retained message of each topic.
     Earliest,
-    /// To this offset, or the first one kept after it. It must be bound to exactly one topic.
+    /// The first retained message at or after this offset. The subscription must be bound to exactly one topic.
     Offset(u64),
-    /// In each topic to the first message kept that was stored at this time or later.
+    /// The first retained message of each topic that was stored at or after this time.
     Time(Millis),
-    /// To where it was when it got this mark.
+    /// The progress that was saved under this name by [`crate::Client::mark_subscription`].
     Mark(String),
 }
 
 impl SeekTo {
-    pub(crate) fn message(self) -> Option<v1::seek_subscription_request::To> {
+    pub(crate) fn into_proto(self) -> Option<v1::seek_subscription_request::To> {
         use v1::seek_subscription_request::To;
         Some(match self {
             Self::Latest => return None,
@@ -122,24 +122,24 @@ impl SeekTo {
     }
 }
 
-/// How a [`crate::Publisher`] behaves.
+/// Options of a [`crate::Publisher`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublisherOptions {
-    /// Messages that may be unconfirmed; beyond them publishing waits. Default 4,096.
+    /// Maximum number of unconfirmed messages. At the limit, publishing waits. Default 4,096.
     pub window_messages: u32,
-    /// Their bytes. Default 64 MiB.
+    /// Maximum total size of unconfirmed messages. Default 64 MiB.
     pub window_bytes: u32,
-    /// How long a message may stay unconfirmed before its publisher is told so, within a tenth (but at most 500 ms)
-    /// of it. Default 30 s.
+    /// A message that is not confirmed within this time fails with a timeout. The error can be late by a tenth of the
+    /// timeout, but at most 500 ms. Default 30 s.
     pub timeout: Duration,
-    /// How long the cluster remembers this publisher while it says nothing: an outage of all connections that
-    /// is longer leaves unconfirmed messages [`crate::PublishError::Unknown`]. Default 5 min.
+    /// How long the cluster keeps the publisher's session while it is idle. After a longer outage, unconfirmed messages
+    /// fail with [`crate::PublishError::Unknown`]. Default 5 min.
     pub session_timeout: Duration,
-    /// Begin with the node that leads the shard, if the client was given its address: one step less for every message.
-    /// Default true; without it publishers spread over all nodes.
+    /// Connect to the shard's leader if it is one of the configured nodes, which saves one network hop. If false,
+    /// publishers spread over all nodes. Default true.
     pub prefer_leader: bool,
-    /// Refuse messages (`UNROUTABLE`) that are for no subscription, instead of storing them for nobody: each message by itself,
-    /// what is sent in one request of a batch together, and a commit as a whole. Default false.
+    /// Refuse messages that match no subscription with `UNROUTABLE`. Single messages are refused individually, a batch
+    /// per request, and a commit entirely. Default false.
     pub mandatory: bool,
 }
 
@@ -156,21 +156,21 @@ impl Default for PublisherOptions {
     }
 }
 
-/// How a [`crate::Producer`] behaves.
+/// Options of a [`crate::Producer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerOptions {
-    /// Messages that may be unconfirmed, at most 10,000; beyond them publishing waits. Default 4,096.
+    /// Maximum number of unconfirmed messages, at most 10,000. At the limit, publishing waits. Default 4,096.
     pub window_messages: u32,
-    /// Their bytes. Default 64 MiB.
+    /// Maximum total size of unconfirmed messages. Default 64 MiB.
     pub window_bytes: u32,
-    /// How long a message may stay unconfirmed before its publisher is told so. It is sent all the same, for its number
-    /// is used: ask again under the number. Default 30 s.
+    /// A message that is not confirmed within this time fails with a timeout. It is still sent, because its sequence
+    /// number is taken. Publish it again with the same number to get the result. Default 30 s.
     pub timeout: Duration,
-    /// How long the cluster remembers the producer while it publishes nothing: 1 min to 365 days. Default 7 days.
+    /// The producer expires after this long without a publish: 1 min to 365 days. Default 7 days.
     pub expiry: Duration,
-    /// Begin with the node that leads the shard: see [`PublisherOptions::prefer_leader`]. Default true.
+    /// Connect to the shard's leader. See [`PublisherOptions::prefer_leader`]. Default true.
     pub prefer_leader: bool,
-    /// Refuse requests (`UNROUTABLE`) that have a message for no subscription, instead of storing it for nobody. Default false.
+    /// Refuse a request with `UNROUTABLE` if one of its messages matches no subscription. Default false.
     pub mandatory: bool,
 }
 
@@ -183,23 +183,24 @@ impl Default for ProducerOptions {
     }
 }
 
-/// How a [`crate::Consumer`] behaves.
+/// Options of a [`crate::Consumer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerOptions {
-    /// The most messages that the consumer may hold unsettled: 1 to 10,000. Throughput is at most credit ÷ (time to process and
-    /// settle one message). Default 1,000.
+    /// Maximum number of unsettled messages that the consumer can hold: 1 to 10,000. Throughput is at most the credit
+    /// divided by the time to process and settle one message. Default 1,000.
     pub credit: u32,
     /// Limit on the total size of messages that have arrived and that the application has not taken yet. Default 32 MiB.
     ///
-    /// Above the limit, deliveries pause until the application has taken half of it. Messages that are already on their way still
-    /// arrive, which adds up to about 12 MiB for each shard. A message that is larger than the limit is delivered like any other.
-    /// Network buffers and the allocator add overhead: with the default and messages of 1 MB, a process uses about 150 MB.
+    /// Above the limit, deliveries pause until the application has taken half of it. Messages that are already in
+    /// flight still arrive, which adds up to about 12 MiB for each shard. A message that is larger than the limit is
+    /// delivered like any other. Network buffers and the allocator add overhead: with the default and messages of 1 MB,
+    /// a process uses about 150 MB.
     pub prefetch_bytes: usize,
     /// Consumers with a higher priority are served first. In a shared subscription, messages go to the consumers of the highest
     /// priority that have credit. In a failover subscription, the consumer with the highest priority is active. Default 0.
     pub priority: i32,
-    /// The most messages to deliver from each shard. The consumer ends when they are settled, and uses up no attempts of other
-    /// messages. A redelivery counts again. Default 0: no limit.
+    /// Maximum number of messages to deliver from each shard. The consumer ends when they are settled, and uses up no
+    /// attempts of other messages. A redelivery counts again. Default 0: no limit.
     pub messages_max: u64,
 }
 

@@ -1,4 +1,4 @@
-//! How much tenants and users may do.
+//! [`Client`] methods that manage the rate and stream limits of namespaces and users.
 
 use crate::channel::Channel;
 use crate::client::Client;
@@ -11,37 +11,32 @@ fn client_of(channel: Channel) -> QuotasClient<Channel> {
 }
 
 impl Client {
-    /// Sets the quota of a namespace or a user, or replaces it.
+    /// Creates or replaces the quota of a namespace or a user.
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, `LIMIT_REACHED`, or no answer.
     pub async fn put_quota(&self, quota: v1::Quota) -> Result<(), CallError> {
         let request = v1::PutQuotaRequest { quota: Some(quota) };
-        let called =
-            self.call(request, |channel, request| async move { client_of(channel).put(request).await });
-        called.await.result.map(drop)
+        self.call(request, async |channel, r| client_of(channel).put(r).await).await.result.map(drop)
     }
 
-    /// Takes a quota away; where there is none, nothing is done.
+    /// Deletes a quota. Does nothing if it does not exist.
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, or no answer.
-    pub async fn delete_quota(&self, of: v1::quota::Of) -> Result<(), CallError> {
-        let quota = v1::Quota { of: Some(of), ..Default::default() };
+    pub async fn delete_quota(&self, scope: v1::quota::Scope) -> Result<(), CallError> {
+        let quota = v1::Quota { scope: Some(scope), ..Default::default() };
         let request = v1::DeleteQuotaRequest { quota: Some(quota) };
-        let called =
-            self.call(request, |channel, request| async move { client_of(channel).delete(request).await });
-        called.await.result.map(drop)
+        self.call(request, async |channel, r| client_of(channel).delete(r).await).await.result.map(drop)
     }
 
-    /// All quotas: of namespaces, then of users, by name.
+    /// Lists namespace quotas and then user quotas, each sorted by name.
     ///
     /// # Errors
     /// [`CallError`] when there is no answer.
     pub async fn quotas(&self) -> Result<Vec<v1::Quota>, CallError> {
         let request = v1::ListQuotasRequest {};
-        let called =
-            self.call(request, |channel, request| async move { client_of(channel).list(request).await });
+        let called = self.call(request, async |channel, r| client_of(channel).list(r).await);
         called.await.result.map(|response| response.quotas)
     }
 }

@@ -1,4 +1,5 @@
-//! Requests: messages that are answered. The request is a message like any other; the reply is not stored.
+//! Request/reply messaging. A request is an ordinary message. Its reply is not stored: it is sent to the requester's
+//! *inbox*, a stream that exists only in the memory of one node.
 
 use crate::channel::Channel;
 use crate::client::Client;
@@ -6,10 +7,10 @@ use crate::error::{CallError, PublishError, RequestError};
 use crate::message::Message;
 use crate::options::PublisherOptions;
 use crate::publisher::Publisher;
-use quorate_types::{Reason, Refusal, probe};
+use quorate_types::{Kind, Reason, Refusal, simulation};
 use quorate_wire::v1::open_inbox_response::Response as InboxEvent;
 use quorate_wire::v1::requests_client::RequestsClient;
-use quorate_wire::{CLIENT_BYTES_MAX, leader_of, v1};
+use quorate_wire::{CLIENT_BYTES_MAX, leader_of, refusal_of, v1};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,12 +18,12 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Header of a request: where its reply goes.
+/// The request header that contains the inbox address.
 const REPLY_TO: &str = "reply-to";
-/// Header of a request, and beside its reply: which request it is.
+/// The request header that contains the ID which matches a reply to its request.
 const CORRELATION_ID: &str = "correlation-id";
 
-/// The requests of a client, which share an inbox and a publisher.
+/// Sends the requests of one client, which share an inbox and a publisher.
 #[derive(Debug)]
 pub(crate) struct Requester {
     client: Client,
@@ -33,8 +34,8 @@ pub(crate) struct Requester {
 
 #[derive(Debug)]
 struct Shared {
-    /// Where replies go now; none while no node has the inbox.
-    address: watch::Sender<Option<String>>,
+    /// The address of the inbox, or the refusal of the last attempt to open it. `None` while no node has answered.
+    address: watch::Sender<Option<Result<String, Refusal>>>,
     waiting: Mutex<BTreeMap<String, oneshot::Sender<Message>>>,
 }
 
@@ -43,53 +44,73 @@ impl Shared {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who waits for the reply to this request.
-    fn asked(&self, id: &str) -> Option<oneshot::Sender<Message>> {
+    /// Removes and returns the reply channel of a request.
+    fn take_reply_sender(&self, id: &str) -> Option<oneshot::Sender<Message>> {
         let mut waiting = self.waiting();
-        if probe::planted("a reply is taken for another one") {
-            return waiting.pop_first().map(|(_, told)| told);
+        if simulation::bug_enabled("a reply is matched to the wrong request") {
+            return waiting.pop_first().map(|(_, sender)| sender);
         }
         waiting.remove(id)
     }
 }
 
-/// A request that waits for its reply, and no longer than it lives.
-struct Waiting<'a> {
+/// Unregisters a pending request when it is dropped.
+struct PendingRequest<'a> {
     shared: &'a Shared,
     id: String,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         self.shared.waiting().remove(&self.id);
     }
 }
 
 impl Requester {
-    /// `client`: one that is not asked for requests itself.
+    /// Opens the inbox. `client` must not be the client that owns this requester, which would be a reference cycle.
     pub(crate) fn start(client: Client) -> Self {
         let shared = Arc::new(Shared { address: watch::Sender::new(None), waiting: Mutex::default() });
         let publisher = client.publisher(PublisherOptions::default());
-        let task = tokio::spawn(keep_inbox(client.clone(), Arc::clone(&shared))).abort_handle();
+        let task = tokio::spawn(run_inbox(client.clone(), Arc::clone(&shared))).abort_handle();
         Self { client, publisher, shared, task }
     }
 
-    async fn request(&self, topic: &str, message: Message, after: Duration) -> Result<Message, RequestError> {
-        let deadline = Instant::now() + after;
-        let late = |stored| RequestError::TimedOut { after, stored };
+    /// Waits for the address of the inbox, or for a refusal. Returns `None` if no node answers before the deadline.
+    async fn inbox_address(&self, deadline: Instant) -> Option<Result<String, Refusal>> {
+        // The limit on inboxes applies to one node, so another node may still accept the inbox.
+        let is_final = |answer: &Option<Result<String, Refusal>>| match answer {
+            Some(Err(refusal)) => refusal.reason != Reason::LimitReached,
+            answer => answer.is_some(),
+        };
         let mut address = self.shared.address.subscribe();
-        let address = timeout_at(deadline, address.wait_for(Option::is_some)).await;
-        let address = address.map_err(|_| late(false))?.map_or(None, |address| address.clone());
-        let address = address.ok_or_else(|| late(false))?;
-        // At random: whoever has seen one request knows where the replies to all others go, and must not guess their ids.
+        if let Ok(Ok(answer)) = timeout_at(deadline, address.wait_for(is_final)).await {
+            return answer.clone();
+        }
+        self.shared.address.borrow().clone().filter(Result::is_err)
+    }
+
+    async fn request(
+        &self,
+        topic: &str,
+        mut message: Message,
+        after: Duration,
+    ) -> Result<Message, RequestError> {
+        let deadline = Instant::now() + after;
+        let timed_out = |stored| RequestError::TimedOut { after, stored };
+        let address = self.inbox_address(deadline).await.ok_or_else(|| timed_out(false))?;
+        let address = address.map_err(PublishError::Refused)?;
+        // The ID is random because one request reveals the inbox address. Its consumer must not be able to forge other
+        // replies.
         let id = format!("{:016x}", self.client.options.entropy.next_u64());
-        let (told, reply) = oneshot::channel();
-        self.shared.waiting().insert(id.clone(), told);
-        let waiting = Waiting { shared: &self.shared, id };
+        let (sender, reply) = oneshot::channel();
+        self.shared.waiting().insert(id.clone(), sender);
+        let waiting = PendingRequest { shared: &self.shared, id };
+        // A request that is forwarded still has the headers of its first requester.
+        message.headers.retain(|(name, _)| name != REPLY_TO && name != CORRELATION_ID);
         let message = message
             .header(REPLY_TO, address.into_bytes())
             .header(CORRELATION_ID, waiting.id.clone().into_bytes());
-        // The reply may be faster than the confirm.
+        // The reply can arrive before the confirm.
         let answered = async {
             let confirmed = self.publisher.publish(topic, message);
             tokio::pin!(confirmed, reply);
@@ -101,7 +122,7 @@ impl Requester {
             published?;
             reply.await.map_err(|_| RequestError::Publish(PublishError::Closed))
         };
-        timeout_at(deadline, answered).await.unwrap_or_else(|_| Err(late(true)))
+        timeout_at(deadline, answered).await.unwrap_or_else(|_| Err(timed_out(true)))
     }
 }
 
@@ -114,10 +135,10 @@ impl Drop for Requester {
 impl Client {
     /// Publishes a message and waits for the reply of one of its consumers.
     ///
-    /// The request is durable and delivered as any other message, at least once; its consumers find where to reply in its
-    /// headers `reply-to` and `correlation-id` ([`crate::Delivery::reply`]). The reply is held in memory only: it is lost when
-    /// this client, the node that has its inbox, or the connection between them goes. Then the request times out. The
-    /// first reply counts; later ones are dropped.
+    /// The request is durable and delivered at least once, like any other message. Consumers reply with
+    /// [`crate::Delivery::reply`], which uses the headers `reply-to` and `correlation-id`. The reply exists only in
+    /// memory. It is lost if this client, the node with its inbox, or their connection fails, and the request then
+    /// times out. Replies after the first are dropped. If the message already has these headers, they are replaced.
     ///
     /// # Errors
     /// [`RequestError`]; its variants say whether the request may be stored.
@@ -127,32 +148,30 @@ impl Client {
         message: Message,
         timeout: Duration,
     ) -> Result<Message, RequestError> {
-        // A client of its own: one that held itself would never end.
-        let requester = self.requester.get_or_init(|| Requester::start(self.alike()));
+        // The requester gets a separate client. A clone would form a reference cycle and never be dropped.
+        let requester = self.requester.get_or_init(|| Requester::start(self.with_own_sessions()));
         requester.request(topic, message, timeout).await
     }
 
     /// Replies to a request, through any node.
     ///
     /// # Errors
-    /// [`CallError`]: `NO_INBOX` when nobody waits for it any more, `INVALID_ARGUMENT` when the message is no request,
-    /// `OVERLOADED` when the requester does not take its replies, or no answer.
+    /// [`CallError`]: `NO_INBOX` if the requester's inbox is closed, `INVALID_ARGUMENT` if the message is not a
+    /// request, `OVERLOADED` if the requester does not read its replies, or no answer.
     pub async fn reply(&self, request: &Message, reply: Message) -> Result<(), CallError> {
-        let (Some(address), Some(correlation_id)) = (text(request, REPLY_TO), text(request, CORRELATION_ID))
+        let (Some(address), Some(correlation_id)) =
+            (header_text(request, REPLY_TO), header_text(request, CORRELATION_ID))
         else {
-            let text =
-                format!("the message asks for no reply: it has no headers {REPLY_TO} and {CORRELATION_ID}");
+            let text = format!("cannot reply: the message needs the headers {REPLY_TO} and {CORRELATION_ID}");
             return Err(CallError::Refused(Refusal::new(Reason::InvalidArgument, text)));
         };
         let request = v1::ReplyRequest { address, correlation_id, message: Some(reply.into()) };
-        // Sent twice, the second one finds nobody waiting.
-        let called =
-            self.call(request, |channel, request| async move { client_of(channel).reply(request).await });
-        called.await.result.map(drop)
+        // Retries are harmless: the requester drops a duplicate reply.
+        self.call(request, async |channel, r| client_of(channel).reply(r).await).await.result.map(drop)
     }
 }
 
-fn text(message: &Message, name: &str) -> Option<String> {
+fn header_text(message: &Message, name: &str) -> Option<String> {
     let (_, value) = message.headers.iter().find(|(header, _)| header == name)?;
     String::from_utf8(value.to_vec()).ok()
 }
@@ -163,14 +182,15 @@ fn client_of(channel: Channel) -> RequestsClient<Channel> {
         .max_encoding_message_size(CLIENT_BYTES_MAX)
 }
 
-/// Keeps an inbox open, on one node after the other. Ends when it is aborted.
-async fn keep_inbox(client: Client, shared: Arc<Shared>) {
-    let token = client.draw_identity();
+/// Keeps an inbox open, failing over between nodes, until the task is aborted. It also retries after a
+/// refusal, because the credentials or the user may be valid by the time of a later request.
+async fn run_inbox(client: Client, shared: Arc<Shared>) {
+    let token = client.random_identity();
     let (mut route, mut backoff) = (client.nodes.route(), client.backoff());
     loop {
-        let mut next = None;
+        let (mut next, mut refused) = (None, None);
         if let Some((address, channel)) = route.current() {
-            tracing::debug!(node = address, "the inbox is opened");
+            tracing::debug!(node = address, "opening the inbox");
             let mut requests = client_of(channel);
             let open = requests.open_inbox(v1::OpenInboxRequest { token: token.clone() });
             match timeout(client.options.attempt_timeout, open).await {
@@ -178,27 +198,31 @@ async fn keep_inbox(client: Client, shared: Arc<Shared>) {
                     let mut events = events.into_inner();
                     while let Ok(Some(event)) = events.message().await {
                         backoff.reset();
-                        take(&shared, event);
+                        handle_inbox_event(&shared, event);
                     }
                 }
-                Ok(Err(status)) => next = leader_of(&status).map(str::to_owned),
+                Ok(Err(status)) => {
+                    next = leader_of(&status).map(str::to_owned);
+                    refused =
+                        Some(refusal_of(&status)).filter(|refusal| refusal.reason.kind() == Kind::Refused);
+                }
                 Err(_) => {}
             }
         }
-        shared.address.send_replace(None);
-        route.move_on(next.as_deref());
-        sleep(backoff.pause()).await;
+        shared.address.send_replace(refused.map(Err));
+        route.fail_over(next.as_deref());
+        sleep(backoff.next_delay()).await;
     }
 }
 
-fn take(shared: &Shared, event: v1::OpenInboxResponse) {
+fn handle_inbox_event(shared: &Shared, event: v1::OpenInboxResponse) {
     match event.response {
         Some(InboxEvent::Opened(opened)) => {
-            shared.address.send_replace(Some(opened.address));
+            shared.address.send_replace(Some(Ok(opened.address)));
         }
         Some(InboxEvent::Reply(reply)) => {
-            if let Some(waiting) = shared.asked(&reply.correlation_id) {
-                // Who has given up does not want to know.
+            if let Some(waiting) = shared.take_reply_sender(&reply.correlation_id) {
+                // The caller may have stopped waiting.
                 drop(waiting.send(reply.message.unwrap_or_default().into()));
             }
         }

@@ -1,4 +1,4 @@
-//! Bindings that ask for headers, and bindings between topics.
+//! [`Client`] methods for bindings that filter by headers, and for bindings between topics.
 
 use crate::admin::binding;
 use crate::client::Client;
@@ -12,19 +12,19 @@ use quorate_wire::v1;
 pub struct Headers(v1::HeaderMatch);
 
 impl Headers {
-    /// Each of these, as names with their values: 1 to 16.
+    /// Matches messages that have all of these 1 to 16 (name, value) pairs.
     #[must_use]
     pub fn all<N: Into<String>, V: Into<Bytes>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
-        Self::of(v1::MatchRule::All, pairs)
+        Self::new(v1::MatchRule::All, pairs)
     }
 
-    /// One of these at least: 1 to 16.
+    /// Matches messages that have at least one of these 1 to 16 (name, value) pairs.
     #[must_use]
     pub fn any<N: Into<String>, V: Into<Bytes>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
-        Self::of(v1::MatchRule::Any, pairs)
+        Self::new(v1::MatchRule::Any, pairs)
     }
 
-    fn of<N: Into<String>, V: Into<Bytes>>(
+    fn new<N: Into<String>, V: Into<Bytes>>(
         rule: v1::MatchRule,
         pairs: impl IntoIterator<Item = (N, V)>,
     ) -> Self {
@@ -34,9 +34,10 @@ impl Headers {
 }
 
 impl Client {
-    /// Routes what is published from `start` on, where the filter matches and a message has the headers. Bound already: done.
+    /// Binds a subscription to the messages from `start` on that match both the filter and the headers. Succeeds if the
+    /// binding already exists.
     ///
-    /// What comes from the topic reaches the subscription a step later than it would without headers.
+    /// The subscription receives the topic's messages one log entry later than without a header filter.
     ///
     /// # Errors
     /// [`CallError`]: as [`Client::bind_from`].
@@ -48,10 +49,10 @@ impl Client {
         start: Start,
     ) -> Result<(), CallError> {
         let headers = Some(headers.0.clone());
-        self.bind_binding(v1::Binding { headers, ..binding(topic, subscription, filter) }, start).await
+        self.add_binding(v1::Binding { headers, ..binding(topic, subscription, filter) }, start).await
     }
 
-    /// Takes a binding back that asks for headers. What was routed stays.
+    /// Removes a binding that filters by headers. Messages that were already routed stay in the subscription.
     ///
     /// # Errors
     /// [`CallError`]: as [`Client::unbind`].
@@ -62,31 +63,29 @@ impl Client {
         (filter, headers): (&str, &Headers),
     ) -> Result<(), CallError> {
         let headers = Some(headers.0.clone());
-        self.unbind_binding(v1::Binding { headers, ..binding(topic, subscription, filter) }).await
+        self.remove_binding(v1::Binding { headers, ..binding(topic, subscription, filter) }).await
     }
 
-    /// Passes messages of a topic on to another one, from now on, where the filter matches. Bound already: done.
+    /// Forwards matching messages from one topic to another, from now on. Succeeds if the binding already exists.
     ///
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, `BINDING_LOOP`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
     pub async fn bind_topic(&self, from: &str, to: &str, filter: &str) -> Result<(), CallError> {
         let binding = Some(topic_binding(from, to, filter));
-        let request = v1::BindTopicRequest { namespace: self.here(), binding, number: None, shard: None };
-        let changed =
-            self.change(request, |mut admin, request| async move { admin.bind_topic(request).await });
-        changed.await.map(drop)
+        let request =
+            v1::BindTopicRequest { namespace: self.namespace_name(), binding, request_id: None, shard: None };
+        self.change(request, async |mut admin, r| admin.bind_topic(r).await).await.map(drop)
     }
 
-    /// Takes a binding between topics back. What was passed on stays.
+    /// Removes a binding between topics. Messages that were already forwarded stay in the target topic.
     ///
     /// # Errors
     /// [`CallError`]: `BINDING_NOT_FOUND`, `TOPIC_NOT_FOUND`, or no answer.
     pub async fn unbind_topic(&self, from: &str, to: &str, filter: &str) -> Result<(), CallError> {
         let binding = Some(topic_binding(from, to, filter));
-        let request = v1::UnbindTopicRequest { namespace: self.here(), binding, number: None, shard: None };
-        let changed =
-            self.change(request, |mut admin, request| async move { admin.unbind_topic(request).await });
-        changed.await.map(drop)
+        let request =
+            v1::UnbindTopicRequest { namespace: self.namespace_name(), binding, ..Default::default() };
+        self.change(request, async |mut admin, r| admin.unbind_topic(r).await).await.map(drop)
     }
 }
 

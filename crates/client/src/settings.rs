@@ -6,15 +6,15 @@ use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
 use std::time::Duration;
 
-/// How a change of settings treats messages that the new settings no longer keep.
+/// How a change of settings treats messages that the new settings no longer retain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ConfigureMode {
-    /// Fail with `WOULD_DELETE_MESSAGES` if there are any.
+    /// Fail with `WOULD_DELETE_MESSAGES` if the change would delete messages.
     #[default]
     KeepMessages,
-    /// Delete them.
+    /// Make the change, even if it deletes messages.
     AllowDeletion,
-    /// Count them, and change nothing.
+    /// Only count the messages that the change would delete.
     DryRun,
 }
 
@@ -31,7 +31,7 @@ impl Client {
     ) -> Result<v1::Deletion, CallError> {
         let change = |dry_run| async move {
             let request = v1::ConfigureTopicRequest {
-                namespace: self.here(),
+                namespace: self.namespace_name(),
                 topic: topic.to_owned(),
                 config: Some(settings.config.clone()),
                 update_mask: Some(v1::FieldMask { paths: settings.paths.clone() }),
@@ -39,8 +39,7 @@ impl Client {
                 dry_run,
                 ..Default::default()
             };
-            let changed = self
-                .change(request, |mut admin, request| async move { admin.configure_topic(request).await });
+            let changed = self.change(request, async |mut admin, r| admin.configure_topic(r).await);
             Ok(changed.await?.deleted.unwrap_or_default())
         };
         check_then_change(&format!("topic {topic}"), mode, change).await
@@ -60,7 +59,7 @@ impl Client {
     ) -> Result<v1::Deletion, CallError> {
         let change = |dry_run| async move {
             let request = v1::ConfigureSubscriptionRequest {
-                namespace: self.here(),
+                namespace: self.namespace_name(),
                 subscription: subscription.to_owned(),
                 config: Some(settings.config.clone()),
                 update_mask: Some(v1::FieldMask { paths: settings.paths.clone() }),
@@ -68,9 +67,7 @@ impl Client {
                 dry_run,
                 ..Default::default()
             };
-            let changed = self.change(request, |mut admin, request| async move {
-                admin.configure_subscription(request).await
-            });
+            let changed = self.change(request, async |mut admin, r| admin.configure_subscription(r).await);
             Ok(changed.await?.deleted.unwrap_or_default())
         };
         check_then_change(&format!("subscription {subscription}"), mode, change).await

@@ -1,4 +1,4 @@
-//! Users and roles.
+//! [`Client`] methods that manage users and roles.
 
 use crate::channel::Channel;
 use crate::client::Client;
@@ -11,15 +11,13 @@ fn client_of(channel: Channel) -> AccessClient<Channel> {
 }
 
 impl Client {
-    /// Who the nodes take this client for.
+    /// Returns the user and the roles that this client is authenticated as.
     ///
     /// # Errors
     /// [`CallError`]: `UNAUTHENTICATED`, or no answer.
     pub async fn who_am_i(&self) -> Result<v1::WhoAmIResponse, CallError> {
         let request = v1::WhoAmIRequest {};
-        self.call(request, |channel, request| async move { client_of(channel).who_am_i(request).await })
-            .await
-            .result
+        self.call(request, async |channel, r| client_of(channel).who_am_i(r).await).await.result
     }
 
     /// Creates a user. A user without a password logs in with a token or a certificate. After a timeout the user may exist, and a
@@ -36,8 +34,7 @@ impl Client {
         let client = self.for_password(password)?;
         let (user, password) = (user.to_owned(), password.map(str::to_owned));
         let request = v1::CreateUserRequest { user, roles: roles.to_vec(), password };
-        let called = client
-            .call(request, |channel, request| async move { client_of(channel).create_user(request).await });
+        let called = client.call(request, async |channel, r| client_of(channel).create_user(r).await);
         called.await.result.map(drop)
     }
 
@@ -49,7 +46,7 @@ impl Client {
         let client = self.for_password(password)?;
         let (remove_password, password) = (password.is_none(), password.map(str::to_owned));
         client
-            .change_user(v1::ChangeUserRequest {
+            .update_user(v1::UpdateUserRequest {
                 user: user.to_owned(),
                 password,
                 remove_password,
@@ -58,20 +55,18 @@ impl Client {
             .await
     }
 
-    /// Gives a user these roles, and no others.
+    /// Replaces all roles of a user.
     ///
     /// # Errors
     /// [`CallError`]: `USER_NOT_FOUND`, `ROLE_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
     pub async fn set_roles(&self, user: &str, roles: &[String]) -> Result<(), CallError> {
         let roles = Some(v1::Roles { names: roles.to_vec() });
-        let request = v1::ChangeUserRequest { user: user.to_owned(), roles, ..Default::default() };
-        self.change_user(request).await
+        let request = v1::UpdateUserRequest { user: user.to_owned(), roles, ..Default::default() };
+        self.update_user(request).await
     }
 
-    async fn change_user(&self, request: v1::ChangeUserRequest) -> Result<(), CallError> {
-        let called = self
-            .call(request, |channel, request| async move { client_of(channel).change_user(request).await });
-        called.await.result.map(drop)
+    async fn update_user(&self, request: v1::UpdateUserRequest) -> Result<(), CallError> {
+        self.call(request, async |channel, r| client_of(channel).update_user(r).await).await.result.map(drop)
     }
 
     /// Deletes a user.
@@ -80,31 +75,26 @@ impl Client {
     /// [`CallError`]: `USER_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
     pub async fn delete_user(&self, user: &str) -> Result<(), CallError> {
         let request = v1::DeleteUserRequest { user: user.to_owned() };
-        let called = self
-            .call(request, |channel, request| async move { client_of(channel).delete_user(request).await });
-        called.await.result.map(drop)
+        self.call(request, async |channel, r| client_of(channel).delete_user(r).await).await.result.map(drop)
     }
 
-    /// The users, by name.
+    /// Lists all users, sorted by name.
     ///
     /// # Errors
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.
     pub async fn users(&self) -> Result<Vec<v1::User>, CallError> {
         let request = v1::ListUsersRequest {};
-        let called = self
-            .call(request, |channel, request| async move { client_of(channel).list_users(request).await });
+        let called = self.call(request, async |channel, r| client_of(channel).list_users(r).await);
         called.await.result.map(|response| response.users)
     }
 
-    /// Creates a role, or replaces what it permits.
+    /// Creates a role, or replaces its grants.
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, `LIMIT_REACHED`, `PERMISSION_DENIED`, or no answer.
     pub async fn put_role(&self, name: &str, grants: Vec<v1::Grant>) -> Result<(), CallError> {
         let request = v1::PutRoleRequest { role: Some(v1::UserRole { name: name.to_owned(), grants }) };
-        let called =
-            self.call(request, |channel, request| async move { client_of(channel).put_role(request).await });
-        called.await.result.map(drop)
+        self.call(request, async |channel, r| client_of(channel).put_role(r).await).await.result.map(drop)
     }
 
     /// Deletes a role that no user has.
@@ -113,19 +103,16 @@ impl Client {
     /// [`CallError`]: `ROLE_NOT_FOUND`, `ROLE_IN_USE`, `PERMISSION_DENIED`, or no answer.
     pub async fn delete_role(&self, name: &str) -> Result<(), CallError> {
         let request = v1::DeleteRoleRequest { role: name.to_owned() };
-        let called = self
-            .call(request, |channel, request| async move { client_of(channel).delete_role(request).await });
-        called.await.result.map(drop)
+        self.call(request, async |channel, r| client_of(channel).delete_role(r).await).await.result.map(drop)
     }
 
-    /// The roles that were created, by name.
+    /// Lists all roles except the built-in role `admin`, sorted by name.
     ///
     /// # Errors
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.
     pub async fn roles(&self) -> Result<Vec<v1::UserRole>, CallError> {
         let request = v1::ListRolesRequest {};
-        let called = self
-            .call(request, |channel, request| async move { client_of(channel).list_roles(request).await });
+        let called = self.call(request, async |channel, r| client_of(channel).list_roles(r).await);
         called.await.result.map(|response| response.roles)
     }
 }

@@ -1,36 +1,38 @@
-//! What groups tell the node that they run on.
+//! Events through which Raft groups notify the rest of the node, for example of messages to deliver.
 
 use quorate_machine::Effect;
 use quorate_types::{GroupId, LogId};
 
-/// Takes what follows from applied entries. Called in order for one group, from several tasks for several groups, and
-/// never while a lock of the group is held. It must not block: it puts the event on a queue and returns.
+/// Receives the events of all groups of a node.
+///
+/// The events of one group arrive in order. Different groups call from different tasks, and never with a lock held. An
+/// implementation must not block; it should only queue the event.
 pub trait EffectSink: Send + Sync + 'static {
-    /// One more event.
+    /// Receives one event.
     fn emit(&self, event: GroupEvent);
 }
 
-/// Something happened in a group's replica on this node. Hints: whoever missed some compares state instead.
+/// An event in one of this node's replicas. Events are hints: a receiver that misses some must read the state instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEvent {
-    /// An entry was applied and has consequences for nodes. Entries that were in the log when the node started, and may
-    /// have been applied before, have none.
+    /// An applied entry had effects. Not sent for entries that were in the log when the node started, because they may
+    /// have been applied before.
     Effects {
-        /// Where.
+        /// The group.
         group: GroupId,
         /// The entry.
         at: LogId,
-        /// The consequences, in order; blocks that end are dropped by this crate and not told.
+        /// The effects, in order. Excludes dropped blocks, which this crate handles itself.
         effects: Vec<Effect>,
     },
-    /// Everything that was in the log when the node started is applied: from here on effects come. Sent once.
+    /// All entries that were in the log at startup are applied, so effects are reported from now on. Sent once.
     CaughtUp {
-        /// Where.
+        /// The group.
         group: GroupId,
     },
-    /// The state was replaced by a snapshot from the leader; effects of the entries in between never come.
+    /// A snapshot from the leader replaced the state. The effects of the skipped entries are never reported.
     Installed {
-        /// Where.
+        /// The group.
         group: GroupId,
         /// The last entry that the snapshot covers.
         at: LogId,
@@ -38,7 +40,7 @@ pub enum GroupEvent {
 }
 
 impl GroupEvent {
-    /// The group in which it happened.
+    /// Returns the group of the event.
     #[must_use]
     pub fn group(&self) -> GroupId {
         match self {
@@ -47,7 +49,7 @@ impl GroupEvent {
     }
 }
 
-/// A sink for those who need none of it.
+/// A sink that discards all events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoEffects;
 

@@ -1,6 +1,6 @@
-//! What can go wrong, per operation.
+//! The error types of this crate, one per operation.
 
-use crate::codec::Malformed;
+use crate::codec::DecodeError;
 use crate::type_config::{TypeConfig, log_id};
 use openraft::error::{
     ChangeMembershipError, ClientWriteError, Fatal, ForwardToLeader, LinearizableReadError, RaftError,
@@ -10,86 +10,87 @@ use quorate_types::{GroupId, LogId, Voter};
 use std::sync::Arc;
 use thiserror::Error;
 
-/// A group does not start on this node.
+/// Why a group could not be started on this node.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The node runs it already.
+    /// The group is already running.
     #[error("group {0} is already running on this node")]
     Running(GroupId),
     /// The registry was shut down.
     #[error("the node is stopping")]
     Stopping,
-    /// Entries after its checkpoint are damaged on this disk, and no other replica has answered with them yet.
+    /// Entries after the checkpoint are damaged on this disk, and no other replica has supplied them yet.
     #[error(
-        "the log of group {0} is damaged on this node: its replica starts when the others have repaired it"
+        "the log of group {0} is damaged on this node; the replica will start once it is repaired from other nodes"
     )]
     Damaged(GroupId),
     /// The settings contradict each other.
-    #[error("the settings of consensus do not fit together: {reason}")]
+    #[error("invalid consensus settings: {reason}")]
     Options {
-        /// Which, and how.
+        /// openraft's description of the conflict.
         reason: String,
     },
-    /// Its state on disk cannot be read.
+    /// The group's state on disk cannot be read.
     #[error("the state of group {group} cannot be read: {source}")]
     Storage {
-        /// Which group.
+        /// The group.
         group: GroupId,
-        /// What storage says.
+        /// The storage error.
         source: StorageError,
     },
-    /// Its state on disk is not what this version writes.
-    #[error("the state of group {group} on disk is not understood: {source}")]
+    /// The group's metadata on disk is malformed or has an unknown format.
+    #[error("the state of group {group} on disk cannot be decoded: {source}")]
     Format {
-        /// Which group.
+        /// The group.
         group: GroupId,
-        /// What is wrong with it.
-        source: Malformed,
+        /// The decoding error.
+        source: DecodeError,
     },
-    /// The machine does not take its rows back.
-    #[error("the state of group {group} on disk does not load: {source}")]
+    /// The state machine cannot be loaded from the stored rows.
+    #[error("the state of group {group} on disk cannot be loaded: {source}")]
     Machine {
-        /// Which group.
+        /// The group.
         group: GroupId,
-        /// What the machine says.
+        /// The state machine's error.
         source: quorate_machine::LoadError,
     },
-    /// openraft does not start.
-    #[error("Raft does not start for group {group}: {reason}")]
+    /// openraft failed to start.
+    #[error("cannot start Raft for group {group}: {reason}")]
     Raft {
-        /// Which group.
+        /// The group.
         group: GroupId,
-        /// What it says.
+        /// openraft's error message.
         reason: String,
     },
 }
 
-/// Why a proposal has no reply. All of these are retryable with the same (session, sequence).
+/// Why a proposal has no reply. Each case can be retried with the same session and sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// This replica does not lead, or has just been elected and not heard of a majority yet: it was not proposed.
+    /// This replica is not the leader, or was just elected and has not heard from a majority. The entry was not
+    /// proposed.
     #[error("this node does not lead group {group}")]
     NotLeader {
         /// The group.
         group: GroupId,
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<Voter>,
-        /// Its peer address.
+        /// The leader's peer address.
         address: Option<String>,
     },
-    /// It was proposed, and leadership was lost: it may or may not be committed.
+    /// Leadership was lost after the entry was proposed. It may or may not be committed.
     #[error("group {group} changed its leader; the outcome of the proposal is unknown")]
     Unknown {
         /// The group.
         group: GroupId,
     },
-    /// No majority answers.
-    #[error("no majority of group {group} answers")]
+    /// The leader cannot reach a majority.
+    #[error("cannot reach a majority of group {group}")]
     NoQuorum {
         /// The group.
         group: GroupId,
     },
-    /// The replica is stopping: whether it was proposed is unknown.
+    /// The replica is stopping. The entry may or may not have been proposed.
     #[error("the replica of group {group} on this node is stopping")]
     Stopped {
         /// The group.
@@ -102,17 +103,17 @@ impl ProposeError {
         Self::NotLeader { group, leader: to.leader_id, address: to.leader_node.map(|peer| peer.address) }
     }
 
-    pub(crate) fn of_write(group: GroupId, error: ClientWriteError<TypeConfig>) -> Self {
+    pub(crate) fn from_write_error(group: GroupId, error: ClientWriteError<TypeConfig>) -> Self {
         match error {
             ClientWriteError::ForwardToLeader(to) => Self::not_leader(group, to),
-            // Neither of the latter two is an answer to a plain write.
+            // The last two errors cannot occur for a normal write.
             ClientWriteError::LogEntryDiscarded(_)
             | ClientWriteError::ChangeMembershipError(_)
             | ClientWriteError::PreconditionFailed(_) => Self::Unknown { group },
         }
     }
 
-    pub(crate) fn of_read(
+    pub(crate) fn from_read_error(
         group: GroupId,
         error: RaftError<TypeConfig, LinearizableReadError<TypeConfig>>,
     ) -> Self {
@@ -124,7 +125,7 @@ impl ProposeError {
     }
 }
 
-/// Why a wait for an index ended without it.
+/// Why waiting for an entry to be applied failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WaitError {
     /// The deadline passed.
@@ -132,7 +133,7 @@ pub enum WaitError {
     Deadline {
         /// The group.
         group: GroupId,
-        /// What was waited for.
+        /// The index that was awaited.
         index: u64,
     },
     /// The replica stopped.
@@ -143,46 +144,46 @@ pub enum WaitError {
     },
 }
 
-/// Why the members of a group did not change.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MembershipError {
-    /// This replica does not lead.
+    /// This replica is not the leader.
     #[error("this node does not lead group {group}")]
     NotLeader {
         /// The group.
         group: GroupId,
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<Voter>,
     },
     /// An earlier change is not committed yet.
-    #[error("group {group} is in the middle of another change, made at {at:?}")]
+    #[error("another membership change of group {group} is in progress, at entry {at:?}")]
     InProgress {
         /// The group.
         group: GroupId,
         /// The entry of that change.
         at: Option<LogId>,
     },
-    /// Nobody would vote.
+    /// The change would leave the group without voters.
     #[error("group {group} needs at least one voter")]
     NoVoter {
         /// The group.
         group: GroupId,
     },
     /// A voter must be a learner first.
-    #[error("{voter} is no learner of group {group}: add it as one first")]
+    #[error("{voter} is not a learner of group {group}: add it as a learner first")]
     NotLearner {
         /// The group.
         group: GroupId,
-        /// Who.
+        /// The proposed voter.
         voter: Voter,
     },
-    /// The leader is too new, or the change is not one that Raft can make: try again later.
+    /// The leader was only just elected, or Raft does not support the change in its current state. Retry later.
     #[error("group {group} cannot make this change now")]
-    NotNow {
+    RetryLater {
         /// The group.
         group: GroupId,
     },
-    /// Leadership was lost: it may or may not have been made.
+    /// Leadership was lost. The change may or may not have been made.
     #[error("group {group} changed its leader; the outcome of the change is unknown")]
     Unknown {
         /// The group.
@@ -205,7 +206,7 @@ impl MembershipError {
         match error {
             ClientWriteError::ForwardToLeader(to) => Self::NotLeader { group, leader: to.leader_id },
             ClientWriteError::LogEntryDiscarded(_) => Self::Unknown { group },
-            ClientWriteError::PreconditionFailed(_) => Self::NotNow { group },
+            ClientWriteError::PreconditionFailed(_) => Self::RetryLater { group },
             ClientWriteError::ChangeMembershipError(error) => match error {
                 ChangeMembershipError::InProgress(at) => {
                     Self::InProgress { group, at: at.membership_log_id.as_ref().map(log_id) }
@@ -214,47 +215,47 @@ impl MembershipError {
                 ChangeMembershipError::LearnerNotFound(who) => Self::NotLearner { group, voter: who.node_id },
                 ChangeMembershipError::UnsupportedMembershipTransition(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_)
-                | ChangeMembershipError::NodeMetadataChanged(_) => Self::NotNow { group },
+                | ChangeMembershipError::NodeMetadataChanged(_) => Self::RetryLater { group },
             },
         }
     }
 }
 
-/// Why the node must stop (DESIGN §2.12). Nothing is retried after it.
+/// A fatal error: the node must stop. The failed operation is not retried.
 #[derive(Clone, Debug, Error)]
 pub enum Failure {
-    /// The disk failed, or holds what it should not.
+    /// The disk failed or contains invalid data.
     #[error("storage failed: {0}")]
     Storage(Arc<StorageError>),
-    /// An entry is damaged, and this node is the only voter of the group.
+    /// An entry is damaged, and no other replica can supply it.
     #[error(
-        "entry {index} of group {group} is damaged on this disk, and no other node has a copy of it. Nothing was changed in the data directory. `quorate cluster recover` gives up what is damaged and keeps the rest"
+        "entry {index} of group {group} is damaged on this disk, and no other node has a copy of it. The data directory was not changed. Run `quorate cluster recover` to discard the damaged data and keep the rest"
     )]
     Irreparable {
         /// The group.
         group: GroupId,
-        /// The entry's place in the group's log.
+        /// The entry's index in the group's log.
         index: u64,
     },
-    /// A replica stopped by itself: its storage failed under it, a committed entry is not understood, or there is a bug.
+    /// A replica stopped unexpectedly, because of a storage error, a committed entry that it cannot decode, or a bug.
     #[error("the replica of group {group} failed: {reason}")]
     Replica {
-        /// Which one.
+        /// The group.
         group: GroupId,
-        /// What openraft says.
+        /// openraft's error message.
         reason: String,
     },
 }
 
 impl Failure {
-    /// Whether data on this disk is damaged that no other node can repair.
+    /// Returns whether the failure is damaged data that no other node can repair.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Irreparable { .. })
     }
 
-    /// `None` for an orderly stop.
-    pub(crate) fn of_raft(group: GroupId, fatal: &Fatal<TypeConfig>) -> Option<Self> {
+    /// Converts the reason why openraft stopped. Returns `None` for a clean shutdown.
+    pub(crate) fn from_fatal(group: GroupId, fatal: &Fatal<TypeConfig>) -> Option<Self> {
         match fatal {
             Fatal::Stopped => None,
             Fatal::StorageError(_) | Fatal::Panicked => {

@@ -1,11 +1,11 @@
-//! The handle of one group on this node.
+//! [`Group`], the handle through which the rest of the node uses its replica of one Raft group: it proposes entries,
+//! reads the state machine, transfers leadership and changes the members.
 
 use crate::codec;
 use crate::error::{MembershipError, ProposeError, WaitError};
-use crate::replica::Frozen;
-use crate::replica::Replica;
+use crate::replica::{FrozenState, Replica};
 use crate::status::{GroupStatus, Leadership, Members};
-use crate::timers::Signs;
+use crate::timers::LeaderLiveness;
 use crate::type_config::{
     EntryData, LeaderId, Membership, Peer, Raft, TypeConfig, Vote, log_id, raft_log_id,
 };
@@ -18,7 +18,7 @@ use openraft::type_config::alias::OneshotReceiverOf;
 use openraft::{ChangeMembers, Instant as _, ReadPolicy};
 use quorate_machine::{History, Machine, Reply};
 use quorate_storage::StorageError;
-use quorate_types::{GroupId, LogId, Voter, probe};
+use quorate_types::{GroupId, LogId, Voter, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
@@ -30,7 +30,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// One group's replica on this node. A cheap handle.
+/// A handle to this node's replica of one Raft group. Cheap to clone.
 #[derive(Clone)]
 pub struct Group {
     inner: Arc<Inner>,
@@ -41,11 +41,11 @@ struct Inner {
     replica: Arc<Replica>,
     leadership: watch::Receiver<Leadership>,
     /// The term and the id of the newest leader that sent a request.
-    heard: watch::Sender<Option<(u64, Voter)>>,
-    signs: Signs,
+    last_sender: watch::Sender<Option<(u64, Voter)>>,
+    leader_liveness: LeaderLiveness,
     stop: watch::Sender<bool>,
-    /// How long a successor may take to show itself.
-    hand_over_timeout: Duration,
+    /// How long a leadership transfer may take before this leader steps down.
+    leader_transfer_timeout: Duration,
 }
 
 impl fmt::Debug for Group {
@@ -57,34 +57,34 @@ impl fmt::Debug for Group {
 /// An entry that was handed to Raft.
 #[derive(Debug)]
 pub struct Proposal {
-    /// Resolves when this leader's own disk has the entry: the batcher then cuts the next one (DESIGN §6.11). Fails when
-    /// the entry was refused; `outcome` says why.
+    /// Resolves when the leader has synced the entry to its own disk. The batcher then starts the next entry. Fails if
+    /// the entry was refused; `outcome` has the reason.
     pub flushed: oneshot::Receiver<()>,
-    /// Resolves once, when the entry was applied here or this replica cannot know. May take for ever while there is no
-    /// majority: put a deadline on it.
-    pub outcome: Outcome,
+    /// Resolves when the entry is applied on this replica, or when its outcome can no longer be known. May wait forever
+    /// while there is no majority, so callers need a timeout.
+    pub outcome: ProposalOutcome,
 }
 
-/// What becomes of a proposal: its place in the log and one reply per operation.
-pub struct Outcome {
+/// A future for the result of a proposal: the entry's log id and one reply per operation.
+pub struct ProposalOutcome {
     group: GroupId,
     written: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>,
 }
 
-impl fmt::Debug for Outcome {
+impl fmt::Debug for ProposalOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outcome").field("group", &self.group).finish_non_exhaustive()
     }
 }
 
-impl Future for Outcome {
+impl Future for ProposalOutcome {
     type Output = Result<(LogId, Vec<Reply>), ProposeError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let group = self.group;
         Pin::new(&mut self.written).poll(cx).map(|written| match written {
             Ok(Ok(response)) => Ok((log_id(&response.log_id), response.data.0)),
-            Ok(Err(error)) => Err(ProposeError::of_write(group, error)),
+            Ok(Err(error)) => Err(ProposeError::from_write_error(group, error)),
             Err(_) => Err(ProposeError::Stopped { group }),
         })
     }
@@ -95,19 +95,19 @@ impl Group {
         raft: Raft,
         replica: Arc<Replica>,
         leadership: watch::Receiver<Leadership>,
-        heard: watch::Sender<Option<(u64, Voter)>>,
+        last_sender: watch::Sender<Option<(u64, Voter)>>,
         stop: watch::Sender<bool>,
-        hand_over_timeout: Duration,
+        leader_transfer_timeout: Duration,
     ) -> Self {
         Self {
             inner: Arc::new(Inner {
                 raft,
                 replica,
                 leadership,
-                heard,
-                signs: Signs::new(),
+                last_sender,
+                leader_liveness: LeaderLiveness::new(),
                 stop,
-                hand_over_timeout,
+                leader_transfer_timeout,
             }),
         }
     }
@@ -116,62 +116,63 @@ impl Group {
         &self.inner.raft
     }
 
-    /// Notes that `leader` sent a request in `term`.
-    pub(crate) fn hear(&self, term: u64, leader: Voter) {
-        self.inner.heard.send_if_modified(|heard| {
-            let is_newer = heard.is_none_or(|(known, _)| known < term);
+    /// Records that `leader` sent an append request in `term`.
+    pub(crate) fn record_leader_contact(&self, term: u64, leader: Voter) {
+        self.inner.last_sender.send_if_modified(|last_sender| {
+            let is_newer = last_sender.is_none_or(|(known, _)| known < term);
             if is_newer {
-                *heard = Some((term, leader));
+                *last_sender = Some((term, leader));
             }
             is_newer
         });
         if term >= self.inner.leadership.borrow().term {
-            self.inner.signs.hear();
+            self.inner.leader_liveness.record_contact();
         }
     }
 
-    pub(crate) fn signs(&self) -> &Signs {
-        &self.inner.signs
+    pub(crate) fn leader_liveness(&self) -> &LeaderLiveness {
+        &self.inner.leader_liveness
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica> {
         &self.inner.replica
     }
 
-    /// Which group.
+    /// Returns the group's id.
     #[must_use]
     pub fn id(&self) -> GroupId {
         self.inner.replica.group()
     }
 
-    /// Hands an entry to Raft; entries handed over one after the other keep that order in the log. `entry` is a batch as
-    /// [`quorate_machine::entry::encode`] makes it, `block` whether it carries payloads.
+    /// Proposes an entry. Consecutive proposals keep their order in the log. `entry` is a batch encoded by
+    /// [`quorate_machine::entry::encode`], and `block` says whether it contains message payloads.
     ///
-    /// Not proposed when dropped before it returns; afterwards it is on its way, whatever becomes of the handle.
+    /// If this future is dropped before it completes, the entry is not proposed. Dropping the returned [`Proposal`]
+    /// does not cancel the entry.
     ///
     /// # Errors
-    /// [`ProposeError::Stopped`]. That this replica does not lead is told by the outcome.
+    /// [`ProposeError::Stopped`]. If this replica is not the leader, [`Proposal::outcome`] reports that.
     pub async fn propose(&self, entry: Bytes, block: bool) -> Result<Proposal, ProposeError> {
         let group = self.id();
-        let (data, flushed) = EntryData::with_signal(entry, block);
+        let (data, flushed) = EntryData::with_flush_signal(entry, block);
         let (responder, written) = OneshotResponder::new_pair();
         match self.inner.raft.client_write_ff(data, Some(responder)).await {
-            Ok(()) => Ok(Proposal { flushed, outcome: Outcome { group, written } }),
+            Ok(()) => Ok(Proposal { flushed, outcome: ProposalOutcome { group, written } }),
             Err(_) => Err(ProposeError::Stopped { group }),
         }
     }
 
-    /// Who leads, from now on.
+    /// Returns a receiver that tracks the group's leader.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// The index up to which a replica must have applied to see everything that was confirmed before this call
-    /// (ReadIndex, Raft §6.4). Asks a majority; only the leader can answer.
+    /// Returns the index that a replica must have applied to see every write confirmed before this call (ReadIndex,
+    /// Raft dissertation §6.4). Works only on the leader, which confirms its leadership with a majority.
     ///
     /// # Errors
-    /// [`ProposeError`] when this replica does not lead, or cannot make sure that it does.
+    /// [`ProposeError`] if this replica is not the leader, or cannot confirm that it is.
     pub async fn read_index(&self) -> Result<u64, ProposeError> {
         let group = self.id();
         let (at, _) = self
@@ -179,11 +180,11 @@ impl Group {
             .raft
             .get_read_log_id(ReadPolicy::ReadIndex)
             .await
-            .map_err(|error| ProposeError::of_read(group, error))?;
+            .map_err(|error| ProposeError::from_read_error(group, error))?;
         Ok(at.index())
     }
 
-    /// Resolves when entry `index` is applied here.
+    /// Waits until this replica has applied entry `index`.
     ///
     /// # Errors
     /// [`WaitError`] when the deadline passes or the replica stops first.
@@ -205,27 +206,30 @@ impl Group {
         }
     }
 
-    /// Looks at the machine. `look` must be short and must not call back into the group: apply waits for it.
-    pub fn read<R>(&self, look: impl FnOnce(&Machine) -> R) -> R {
-        self.inner.replica.read(look)
+    /// Calls `query` with the state machine. It runs under the lock that applying entries needs, so it must be short
+    /// and must not call back into the group.
+    pub fn read<R>(&self, query: impl FnOnce(&Machine) -> R) -> R {
+        self.inner.replica.read(query)
     }
 
-    /// The state as it is now or a moment later, and its blocks for as long as that lives. Entries are applied meanwhile.
+    /// Captures the current state, or a slightly newer one, for a backup. The blocks that it references are retained
+    /// while the result is alive. Entries continue to be applied during the call.
     ///
     /// # Errors
     /// When the node's storage has failed.
-    pub async fn freeze(&self) -> io::Result<Frozen> {
-        self.inner.replica.freeze_for_copy().await
+    pub async fn freeze(&self) -> io::Result<FrozenState> {
+        self.inner.replica.freeze_for_backup().await
     }
 
-    /// Looks at the machine, and at what this node remembers of messages that were settled, at one moment. As with [`Self::read`]
-    /// it must be short.
-    pub fn recall<R>(&self, look: impl FnOnce(&Machine, &History) -> R) -> R {
-        self.inner.replica.recall(look)
+    /// Like [`Self::read`], but also passes this node's history of recently settled messages, as of the same entry.
+    pub fn read_with_history<R>(&self, query: impl FnOnce(&Machine, &History) -> R) -> R {
+        self.inner.replica.read_with_history(query)
     }
 
-    /// The batch of an entry whose block is live, for delivery; `None` when it is neither live nor in the log, or is
-    /// one of Raft's own. Not copied when it is recent.
+    /// Returns the encoded batch of entry `index`, for delivery. Recent entries are returned without a copy.
+    ///
+    /// Returns `None` if the entry was purged and its block is no longer needed, or if it is a blank or membership
+    /// entry.
     ///
     /// # Errors
     /// When storage fails: the node must stop.
@@ -234,47 +238,47 @@ impl Group {
         Ok(bytes.and_then(codec::batch_of))
     }
 
-    /// Index of the newest entry applied here, 0 before the first.
+    /// Watches the index of the last applied entry, which is 0 before the first.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.replica.applied()
     }
 
-    /// Whether the machine here waits for a leader to look into blocks ([`quorate_machine::Scan`]).
+    /// Watches whether the state machine needs the leader to scan blocks ([`quorate_machine::Scan`]).
     #[must_use]
-    pub fn scans(&self) -> watch::Receiver<bool> {
-        self.inner.replica.scans()
+    pub fn scan_pending(&self) -> watch::Receiver<bool> {
+        self.inner.replica.scan_pending()
     }
 
-    /// Bytes that compaction by key would free here ([`quorate_machine::Shard::compactable_bytes`]).
+    /// Watches the bytes that compaction by key would free ([`quorate_machine::Shard::compactable_bytes`]).
     #[must_use]
-    pub fn compactable(&self) -> watch::Receiver<u64> {
-        self.inner.replica.compactable()
+    pub fn compactable_bytes(&self) -> watch::Receiver<u64> {
+        self.inner.replica.compactable_bytes()
     }
 
-    /// Whether the machine here keeps the blocks of so many entries that a leader writes small ones together.
+    /// Watches whether the shard retains enough blocks that the leader should merge the small ones.
     #[must_use]
-    pub fn is_scattered(&self) -> watch::Receiver<bool> {
-        self.inner.replica.is_scattered()
+    pub fn needs_merge(&self) -> watch::Receiver<bool> {
+        self.inner.replica.needs_merge()
     }
 
-    /// The members as this replica knows them, committed or not.
+    /// Returns the newest membership in this replica's log, which may not be committed yet.
     #[must_use]
     pub fn members(&self) -> Members {
         let metrics = self.inner.raft.server_metrics();
-        // Cloned and let go at once: the watched value blocks Raft while it is borrowed.
+        // Release the borrow at once, because it blocks openraft from updating its metrics.
         let membership = Arc::clone(&metrics.borrow_watched().membership_config);
         members_of(membership.membership())
     }
 
-    /// The members as of the newest entry that was applied here: committed, and no longer to be taken back.
+    /// Returns the membership as of the last applied entry. It is committed, so it cannot be rolled back.
     #[must_use]
     pub fn applied_members(&self) -> Members {
         let (_, membership) = self.inner.replica.applied_state();
         members_of(membership.membership())
     }
 
-    /// This replica at this moment.
+    /// Returns the current status of this replica.
     #[must_use]
     pub fn status(&self) -> GroupStatus {
         let watched = self.inner.raft.metrics();
@@ -299,8 +303,8 @@ impl Group {
         }
     }
 
-    /// Asks this leader to hand over to `to`. Watch [`Group::leadership`] for whether it did. When it has not after two
-    /// election timeouts, this leader steps down.
+    /// Starts a transfer of leadership to `to`. Watch [`Group::leadership`] for the result. If the transfer has not
+    /// succeeded after two election timeouts, this leader steps down.
     ///
     /// # Errors
     /// [`ProposeError::Stopped`].
@@ -309,33 +313,34 @@ impl Group {
         let term = self.inner.leadership.borrow().term;
         self.inner.raft.trigger().transfer_leader(to).await.map_err(|_| ProposeError::Stopped { group })?;
         let this = self.clone();
-        tokio::spawn(async move { this.step_down_unless_succeeded(term).await });
+        tokio::spawn(async move { this.step_down_if_transfer_times_out(term).await });
         Ok(())
     }
 
-    /// From the moment when it is asked to hand over, openraft's leader accepts nothing, and does not show itself, for ever:
-    /// when its successor is gone, and the others are behind it, nobody could lead any more.
-    async fn step_down_unless_succeeded(&self, term: u64) {
+    /// Ends a leadership transfer that does not complete. During a transfer, openraft's leader accepts no writes and
+    /// sends no heartbeats, without any timeout. If the target is down and the other voters are behind this one, the
+    /// group could never elect a leader again.
+    async fn step_down_if_transfer_times_out(&self, term: u64) {
         let mut leadership = self.leadership();
-        let succeeded = leadership.wait_for(|now| !now.me || now.term != term);
-        if timeout(self.inner.hand_over_timeout, succeeded).await.is_ok() {
+        let transferred = leadership.wait_for(|now| !now.me || now.term != term);
+        if timeout(self.inner.leader_transfer_timeout, transferred).await.is_ok() {
             return;
         }
-        probe::sometimes("leader stepped down without a successor");
-        tracing::warn!(group = %self.id(), term, "nobody took over: stepping down");
-        // A vote in the next term, in which this node then follows nobody; it stands for election in the one after when its
-        // time comes. A vote is for good, whatever log a candidate of that name would have (openraft takes any answer that
-        // names the candidate for a grant), so it is given to nobody who could ever stand.
+        simulation::reached("leader stepped down without a successor");
+        tracing::warn!(group = %self.id(), term, "leadership transfer timed out; stepping down");
+        // Step down by voting in the next term. This replica then has no leader, and campaigns in a later term after
+        // the election timeout. The vote goes to an id that no node has: openraft counts any response that names a
+        // candidate as a granted vote, so a real node could win with it despite an outdated log.
         let leader_id = LeaderId { term: term + 1, voted_for: Voter::NOBODY };
         let vote = Vote { leader_id, committed: false };
         let request = VoteRequest::new(vote, self.inner.replica.storage().last().map(raft_log_id));
         let request = VoteRequest { leadership_transfer: true, ..request };
-        // It fails only when Raft has ended.
+        // Fails only if Raft has stopped.
         drop(self.inner.raft.vote(request).await);
     }
 
-    /// Lets `voter` at `address` listen: it gets the log or a snapshot, and no vote. Returns when that is committed, not
-    /// when it has caught up. A member already: its address is replaced.
+    /// Adds `voter` as a learner, which receives the log or a snapshot but does not vote. If it is already a member,
+    /// updates its address. Returns when the change is committed; the learner may not have caught up yet.
     ///
     /// # Errors
     /// [`MembershipError`].
@@ -350,16 +355,16 @@ impl Group {
         self.change(change).await
     }
 
-    /// Makes exactly these members the voters, by joint consensus (Raft §6). New ones must be learners; former ones leave
-    /// the group. Returns when that is committed.
+    /// Replaces the set of voters, by joint consensus (Raft §6). New voters must already be learners. Removed voters
+    /// leave the group. Returns when the change is committed.
     ///
     /// # Errors
-    /// [`MembershipError`]. The change may be half-done when leadership was lost: ask again for the same voters.
+    /// [`MembershipError`]. If leadership was lost, the change may be incomplete: retry with the same voters.
     pub async fn change_voters(&self, voters: BTreeSet<Voter>) -> Result<(), MembershipError> {
         self.change(ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
-    /// Lets a learner go.
+    /// Removes a learner from the group.
     ///
     /// # Errors
     /// [`MembershipError`].
@@ -374,7 +379,7 @@ impl Group {
         })
     }
 
-    /// Writes what changed since the last checkpoint to the store now. Durable when it returns.
+    /// Writes a checkpoint now: all changes since the last one go to the row store. Durable on return.
     ///
     /// # Errors
     /// When storage fails: the node must stop.
@@ -382,11 +387,11 @@ impl Group {
         self.inner.replica.checkpoint().await
     }
 
-    /// Stops the replica, with a last checkpoint so that the next start has little to replay.
+    /// Stops the replica and writes a final checkpoint, so that the next start has little to replay.
     pub(crate) fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.inner.stop.send_replace(true);
-            // Both only fail when there is nothing left to stop or to write to.
+            // These calls fail only if Raft or the storage has already stopped.
             drop(self.inner.raft.shutdown().await);
             drop(self.inner.replica.checkpoint().await);
         })

@@ -1,12 +1,15 @@
-//! Raft groups on a node: openraft over this project's log, machine and network.
+//! Runs the Raft groups of one node: connects openraft to Quorate's storage, state machine and network.
 //!
-//! A [`Registry`] holds all [`Group`]s of a node. What is proposed to a group comes back as replies once a majority has
-//! it on disk; what follows from applied entries goes to the [`EffectSink`]. openraft decides; this crate carries its
-//! decisions out: entries and votes to [`quorate_storage`], committed batches to [`quorate_machine`], messages to peers
-//! over [`quorate_wire`]. Formats on disk and on the wire are this crate's own.
+//! The [`Registry`] holds the node's [`Group`]s. A proposal to a group returns its replies once a majority has the
+//! entry on disk and the entry is applied. The effects of applied entries, such as deliveries, go to the
+//! [`EffectSink`].
 //!
-//! Everything runs on the tokio runtime of the caller, with tokio's clock only, so that a simulation may own time and
-//! order; its randomness follows from [`seed_thread`].
+//! openraft implements the protocol, and this crate performs its I/O. It writes entries and votes to
+//! [`quorate_storage`], applies committed batches to [`quorate_machine`], and sends messages to peers over
+//! [`quorate_wire`]. This crate defines its own formats for disk and network.
+//!
+//! All tasks run on the caller's tokio runtime and use only tokio's clock, so a simulation controls their timing and
+//! order. [`seed_thread`] makes their randomness deterministic.
 
 mod codec;
 mod effects;
@@ -16,7 +19,6 @@ mod log_store;
 mod maintenance;
 mod network;
 mod options;
-mod pulse;
 pub mod recovery;
 mod registry;
 mod repair;
@@ -26,17 +28,18 @@ mod state_machine;
 mod status;
 #[cfg(test)]
 mod suite;
+mod tick_schedule;
 mod timers;
 mod type_config;
 
-pub use codec::Malformed;
+pub use codec::DecodeError;
 pub use effects::{EffectSink, GroupEvent, NoEffects};
 pub use error::{Failure, MembershipError, ProposeError, StartError, WaitError};
-pub use group::{Group, Outcome, Proposal};
+pub use group::{Group, Proposal, ProposalOutcome};
 pub use network::RaftService;
 pub use options::ConsensusOptions;
-pub use pulse::Pulse;
 pub use registry::Registry;
-pub use replica::Frozen;
+pub use replica::FrozenState;
 pub use runtime::{Runtime, seed_thread};
 pub use status::{GroupStatus, Leadership, Members, Role};
+pub use tick_schedule::TickSchedule;

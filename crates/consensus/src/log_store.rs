@@ -1,4 +1,4 @@
-//! openraft's log over [`GroupStorage`].
+//! Implements openraft's log storage traits on [`GroupStorage`].
 
 use crate::codec;
 use crate::replica::Replica;
@@ -8,13 +8,13 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use quorate_storage::{GroupStorage, Record};
-use quorate_types::probe::{self, Fact};
+use quorate_types::simulation::{self, Fact};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
-/// The Raft log and vote of one group. A cheap handle; all copies see the same log.
+/// The Raft log and vote of one group. Cheap to clone; all clones share the log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     storage: GroupStorage,
@@ -23,7 +23,7 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// The log of `replica`'s group; reads for replication and apply take up to `read_bytes` at a time.
+    /// Creates the log store of `replica`. Replication and apply read up to `read_bytes` at a time.
     pub(crate) fn new(replica: Arc<Replica>, read_bytes: usize) -> Self {
         Self { storage: replica.storage().clone(), replica, read_bytes }
     }
@@ -36,14 +36,14 @@ impl LogStore {
         records.into_iter().map(|record| codec::decode_entry(record).map_err(io::Error::other)).collect()
     }
 
-    /// One page of the entries from `from` on, and where the next begins. Nothing after the end of the log.
-    async fn page(self, from: u64, to: u64) -> io::Result<Option<(Vec<Entry>, (Self, u64))>> {
+    /// Reads one page of entries starting at `from`, and returns the start of the next page. `None` at the end.
+    async fn read_page(self, from: u64, to: u64) -> io::Result<Option<(Vec<Entry>, (Self, u64))>> {
         let page = self.read(from, to, self.read_bytes).await?;
         Ok(page.last().map(RaftEntry::index).map(|last| (page, (self, last + 1))))
     }
 }
 
-/// `range` as `from..to`.
+/// Converts `range` to the half-open `from..to`.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
@@ -64,8 +64,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: R,
     ) -> io::Result<Vec<Entry>> {
         let (from, to) = bounds(&range);
-        // What is missing may be missing at the beginning (openraft's contract of this method). All of the rest,
-        // however many: openraft takes a short answer for a hole. It asks so for few entries only.
+        // openraft's contract allows purged entries to be missing at the start. There is no byte limit, because
+        // openraft treats a short result as a hole in the log. It requests only a few entries through this method.
         self.read(from.max(self.storage.first()), to, usize::MAX).await
     }
 
@@ -80,20 +80,21 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // After a restart everything in the log may become committed at once: apply must not hold all of it in memory.
+        // Read in pages: after a restart the whole log may be committed at once, and it may not fit in memory.
         let (from, to) = bounds(&range);
-        let pages = stream::try_unfold((self.clone(), from), move |(log, from)| log.page(from, to));
+        let pages = stream::try_unfold((self.clone(), from), move |(log, from)| log.read_page(from, to));
         pages.map_ok(|page| stream::iter(page).map(Ok)).try_flatten().boxed()
     }
 
     async fn get_key_log_ids(&mut self, range: RangeInclusive<RaftLogId>) -> io::Result<Vec<RaftLogId>> {
-        // From memory: reading entries could wait for the repair of a damaged one.
+        // Use the in-memory index, because reading a damaged entry would wait for its repair.
         let ids = self.storage.last_of_terms(range.start().index, range.end().index);
         Ok(ids.into_iter().map(raft_log_id).collect())
     }
 
     async fn limited_get_log_entries(&mut self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
-        // Entries differ in size by a factor of 10^5: a bound on their number alone would make frames of gigabytes.
+        // Limit the bytes: entry sizes differ by a factor of 10^5, so a limit on the count alone would allow frames of
+        // gigabytes.
         self.read(from, to, self.read_bytes).await
     }
 }
@@ -113,9 +114,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.storage.save_vote(codec::encode_vote(vote)).await.map_err(io::Error::other)?;
-        // A committed vote is somebody's leadership, which is followed and not voted for.
+        // openraft also saves a "committed" vote when it follows an elected leader. That is not a cast vote.
         if !vote.committed {
-            probe::tell(|| Fact::Voted {
+            simulation::record(|| Fact::Voted {
                 voter: self.replica.me(),
                 group: self.storage.id(),
                 term: vote.leader_id.term,
@@ -133,23 +134,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut signals = Vec::new();
         let encode = |mut entry: Entry| {
             if let EntryPayload::Normal(data) = &mut entry.payload {
-                signals.extend(data.take_signal());
+                signals.extend(data.take_flush_signal());
             }
             let (bytes, block) = codec::encode_payload(&entry.payload);
             Record { id: log_id(&entry.log_id), block, bytes }
         };
         let records: Vec<Record> = entries.into_iter().map(encode).collect();
         for record in &records {
-            probe::tell(|| Fact::Appended {
+            simulation::record(|| Fact::Appended {
                 voter: self.replica.me(),
                 group: self.storage.id(),
                 id: record.id,
-                digest: probe::digest(&record.bytes),
+                digest: simulation::digest(&record.bytes),
             });
         }
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
-                // Who proposed may have gone; nobody else waits.
+                // The proposer may have dropped its receiver.
                 for signal in signals {
                     let _gone = signal.send(());
                 }
@@ -158,22 +159,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let last = records.last().map(|record| record.id.index);
         self.storage.append(records, Box::new(done)).map_err(io::Error::other)?;
-        last.into_iter().for_each(|last| self.replica.note_appended(last));
+        last.into_iter().for_each(|last| self.replica.record_appended(last));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
         let last = last.map(|id| id.index);
-        probe::sometimes("log cut after a conflict");
-        probe::tell(|| Fact::Truncated { voter: self.replica.me(), group: self.storage.id(), last });
+        simulation::reached("log truncated after a conflict");
+        simulation::record(|| Fact::Truncated { voter: self.replica.me(), group: self.storage.id(), last });
         self.storage.truncate_after(last).await.map_err(io::Error::other)?;
-        self.replica.truncated_after(last);
+        self.replica.record_truncation(last);
         Ok(())
     }
 
     async fn purge(&mut self, upto: RaftLogId) -> io::Result<()> {
         let mut upto = log_id(&upto);
-        if probe::planted("purge one too many") {
+        if simulation::bug_enabled("purge one entry too many") {
             upto.index += 1;
         }
         self.storage.purge(upto).await.map_err(io::Error::other)

@@ -1,4 +1,5 @@
-//! The upkeep of one replica: checkpoints, snapshots, and letting go of the log below them.
+//! The maintenance task of one replica: it triggers checkpoints and snapshots, and purges the log that a snapshot
+//! covers.
 
 use crate::options::ConsensusOptions;
 use crate::replica::Replica;
@@ -7,9 +8,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 
-/// Looks after `replica` until `stop` changes, its Raft ends, or storage fails.
+/// Runs until `stop` changes, Raft stops or the storage fails.
 ///
-/// It sleeps while nothing is applied: an idle group costs nothing here.
+/// The task sleeps while no entries are applied, so an idle group causes no wake-ups.
 pub(crate) async fn maintain(
     replica: Arc<Replica>,
     raft: Raft,
@@ -17,7 +18,7 @@ pub(crate) async fn maintain(
     mut stop: watch::Receiver<bool>,
 ) {
     let mut snapshots = raft.watch_snapshot_progress();
-    // What was found on disk may allow a purge that the last stop came before.
+    // The node may have stopped between its last snapshot and the purge.
     purge(&replica, &raft, &options).await;
     loop {
         let deadline = replica.checkpoint_deadline(&options);
@@ -34,12 +35,12 @@ pub(crate) async fn maintain(
                 Ok(()) => purge(&replica, &raft, &options).await,
                 Err(_) => return,
             },
-            () = replica.log_let_go() => purge(&replica, &raft, &options).await,
-            () = replica.woken() => {}
+            () = replica.wait_for_log_release() => purge(&replica, &raft, &options).await,
+            () = replica.wait_for_maintenance() => {}
             () = due => {}
         }
         if replica.checkpoint_due(&options) && replica.checkpoint().await.is_err() {
-            // Storage has said so to the registry, and refuses everything from here on; a panic ends the replica.
+            // The storage has already reported its failure to the registry. After a panic, the replica stops by itself.
             return;
         }
         if replica.snapshot_due(&options) && raft.trigger().snapshot().await.is_err() {
@@ -48,19 +49,22 @@ pub(crate) async fn maintain(
     }
 }
 
-/// Has openraft purge the log up to the last snapshot, save what followers may need.
+/// Asks openraft to purge the log up to the last snapshot, except for entries that followers may need.
 async fn purge(replica: &Replica, raft: &Raft, options: &ConsensusOptions) {
     let Some(snapshot) = raft.watch_snapshot_progress().get().map(|id| id.index) else { return };
     let upto = purge_point(replica, options, snapshot);
     let purged = replica.storage().purged().map(|id| id.index);
     if purged.is_none_or(|purged| purged < upto) {
-        // It fails only when Raft has ended.
+        // Fails only if Raft has stopped.
         drop(raft.trigger().purge_log(upto).await);
     }
 }
 
-/// Up to where the log below a snapshot goes. A tail stays for followers that are a little behind, and for those that take a snapshot
-/// now what comes after that: else they would need another one next, and under steady load never come to an end.
+/// Returns the last index to purge, given a snapshot at index `snapshot`.
+///
+/// A tail of the log is retained for followers that are slightly behind. The entries after a snapshot that is being
+/// sent are retained too. Otherwise its receiver would need another snapshot next, and under steady load it would never
+/// catch up.
 pub(crate) fn purge_point(replica: &Replica, options: &ConsensusOptions, snapshot: u64) -> u64 {
     let purged = replica.storage().purged().map(|id| id.index);
     let by_entries = snapshot.saturating_sub(options.tail_entries);
@@ -69,10 +73,10 @@ pub(crate) fn purge_point(replica: &Replica, options: &ConsensusOptions, snapsho
     });
     let upto = by_entries.max(by_bytes);
     let is_kept = |at: &u64| replica.storage().log_bytes_since(*at) <= options.transfer_log_bytes;
-    replica.log_kept_after().into_iter().filter(is_kept).fold(upto, u64::min)
+    replica.log_retention_points().into_iter().filter(is_kept).fold(upto, u64::min)
 }
 
-/// The smallest index in `from..=to` that is `within`, knowing that all after it are; `to` when none is.
+/// Returns the smallest index in `from..=to` that satisfies the monotonic predicate `within`, or `to` if none does.
 fn first_within(from: u64, to: u64, within: impl Fn(u64) -> bool) -> u64 {
     let (mut low, mut high) = (from.min(to), to);
     while low < high {
@@ -87,7 +91,7 @@ mod tests {
     use super::first_within;
 
     #[test]
-    fn the_tail_begins_at_the_first_index_that_fits() {
+    fn first_within_finds_the_first_matching_index() {
         assert_eq!(first_within(0, 100, |index| index >= 37), 37);
         assert_eq!(first_within(0, 100, |_| true), 0);
         assert_eq!(first_within(0, 100, |_| false), 100);

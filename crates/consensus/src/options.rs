@@ -1,53 +1,54 @@
-//! How the groups of a node behave.
+//! The settings of a node's Raft groups: timeouts, and thresholds for checkpoints and snapshots.
 
 use crate::error::StartError;
-use crate::replica::Bounds;
+use crate::replica::ReplicaOptions;
 use quorate_wire::ChannelOptions;
 use std::time::Duration;
 
 /// Settings of every group of a node. The defaults are production's; tests shorten them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsensusOptions {
-    /// A leader without other traffic shows itself so often. Default: three times a second, together with what a node does
-    /// once a second ([`crate::Pulse`]).
+    /// Interval between the heartbeats of an idle leader. Default 1/3 s, so that every third heartbeat shares a wake-up
+    /// with the node's once-a-second tasks ([`crate::TickSchedule`]).
     pub heartbeat_interval: Duration,
-    /// A replica that knows of no leader asks for a pre-vote after so long, and again: the first voter does, the others
-    /// 100 ms later each. Default 750 ms.
+    /// How long a replica without a leader waits before each pre-vote. Each voter waits another 100 ms for every voter
+    /// with a lower id. Default 750 ms.
     pub election_timeout_min: Duration,
-    /// The lease: nobody votes for another while a leader was heard of so lately. Default 1.2 s: three heartbeats fit. It ends
-    /// well within half a session timeout, so that a change of leader closes no consumer.
+    /// The leader's lease: a follower refuses to vote for this long after the leader's last request. Default 1.2 s,
+    /// which covers three heartbeats. It is well below half a session timeout, so a failover closes no consumers.
     pub election_timeout_max: Duration,
-    /// State that changed is written to the store after so long. Default 5 s.
+    /// Maximum time between a change of the state and its checkpoint. Default 5 s.
     pub checkpoint_interval: Duration,
-    /// …or after so many bytes of log. Default 16 MiB: what a restart replays at most, beside the last seconds.
+    /// Bytes of applied log that trigger a checkpoint. Roughly limits the replay after a restart. Default 16 MiB.
     pub checkpoint_bytes: u64,
-    /// …or after so many rows of the machine, each of which is up to two of the store. Default 4,096: the store takes some 4 KiB of
-    /// memory for each of its rows while it writes them. Under a steady load a checkpoint is due earlier, with 512.
+    /// Changed rows that trigger a checkpoint. Default 4,096. Each row takes up to two records in the store, which
+    /// needs about 4 KiB of memory per record while writing. Under steady load a checkpoint is due earlier, at 512
+    /// rows.
     pub checkpoint_rows: usize,
-    /// A snapshot is due after so many bytes of log since the last one. Default 64 MiB, one segment.
+    /// Bytes of applied log that trigger a snapshot. Default 64 MiB, one segment.
     pub snapshot_bytes: u64,
-    /// …or after so many entries. Default 100,000.
+    /// Applied entries that trigger a snapshot. Default 100,000.
     pub snapshot_entries: u64,
-    /// The log below a snapshot is kept up to so many bytes for followers that are behind. Default 64 MiB.
+    /// Maximum bytes of log retained before a snapshot, for followers that are behind. Default 64 MiB.
     pub tail_bytes: u64,
-    /// …and up to so many entries. Default 50,000.
+    /// Maximum entries retained before a snapshot, for followers that are behind. Default 50,000.
     pub tail_entries: u64,
-    /// Bytes of entries in one append to a follower: the largest batch. At least one entry is sent. Default 4 MiB.
+    /// Maximum bytes in one append request, which always has at least one entry. Default 4 MiB, the largest batch.
     pub append_bytes: usize,
-    /// A peer that leaves a request unanswered for so long counts as unreachable. Default 3 s: a slow fsync is no
-    /// reason to send everything again.
+    /// Time after which an unanswered request marks a peer as unreachable. Default 3 s, so that a slow fsync does not
+    /// cause a retransmission.
     pub request_timeout: Duration,
-    /// A snapshot transfer that makes no progress for so long is given up, to be begun anew. Default 20 s. How long the receiver
-    /// installs what it has is another matter: that may take until [`Self::transfer_timeout`].
+    /// Time without progress after which a snapshot transfer is aborted and restarted. Default 20 s. The final install
+    /// is limited only by [`Self::transfer_timeout`].
     pub transfer_idle_timeout: Duration,
-    /// A snapshot transfer may take so long in all. Until then blocks that it needs are kept. Default 10 minutes.
+    /// Maximum duration of a snapshot transfer, and of the retention of its blocks. Default 10 minutes.
     pub transfer_timeout: Duration,
-    /// While a follower takes a snapshot, the log after that is kept for it up to so many bytes. Default 1 GiB.
+    /// Maximum bytes of log retained for a follower that is receiving a snapshot. Default 1 GiB.
     pub transfer_log_bytes: u64,
-    /// A leader writes small blocks together while a group keeps the blocks of so many entries or more
-    /// ([`quorate_machine::Shard::scattered_blocks`]). Default 16,384: some 40 MB of memory at most.
-    pub gather_entries_min: u64,
-    /// How channels to peers behave.
+    /// The leader merges small blocks while a group retains the blocks of at least this many entries
+    /// ([`quorate_machine::Shard::find_small_blocks`]). Default 16,384, which takes up to about 40 MB of memory.
+    pub merge_entries_min: u64,
+    /// Settings of the channels to peers.
     pub channel: ChannelOptions,
 }
 
@@ -69,33 +70,34 @@ impl Default for ConsensusOptions {
             transfer_idle_timeout: Duration::from_secs(20),
             transfer_timeout: Duration::from_secs(600),
             transfer_log_bytes: 1 << 30,
-            gather_entries_min: 1 << 14,
+            merge_entries_min: 1 << 14,
             channel: ChannelOptions::peer(),
         }
     }
 }
 
-/// Entries in one append. Bytes are the real bound ([`ConsensusOptions::append_bytes`]).
+/// Maximum entries in one append. Usually [`ConsensusOptions::append_bytes`] is reached first.
 const APPEND_ENTRIES_MAX: u64 = 4_096;
-/// A follower that is behind gets the log as long as the log is kept; openraft would rather send a snapshot, which for
-/// a log of messages is the larger of the two.
+/// Disables openraft's switch to snapshots for lagging followers. A snapshot includes the retained messages, so sending
+/// the log is cheaper as long as it is available.
 const REPLICATION_LAG_MAX: u64 = u64::MAX / 2;
 
 impl ConsensusOptions {
-    /// What a replica needs of it.
-    pub(crate) fn bounds(&self) -> Bounds {
-        Bounds { transfer_timeout: self.transfer_timeout, gather_entries_min: self.gather_entries_min }
+    /// Returns the settings that a replica needs.
+    pub(crate) fn replica_options(&self) -> ReplicaOptions {
+        ReplicaOptions { transfer_timeout: self.transfer_timeout, merge_entries_min: self.merge_entries_min }
     }
 
-    /// The same for openraft. Snapshots and purges are left to [`crate::maintenance`], which counts bytes.
+    /// Builds openraft's configuration. [`crate::maintenance`] triggers snapshots and purges, because it can count
+    /// bytes.
     pub(crate) fn raft_config(&self, name: String) -> Result<openraft::Config, StartError> {
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let config = openraft::Config {
             cluster_name: name,
             heartbeat_interval: ms(self.heartbeat_interval),
-            // A busy group is its own heartbeat.
+            // In a busy group, appends replace heartbeats.
             heartbeat_min_interval: Some(ms(self.heartbeat_interval / 2)),
-            // [`crate::timers`] does what the tick would do.
+            // [`crate::timers`] replaces openraft's tick.
             enable_tick: false,
             election_timeout_min: ms(self.election_timeout_min),
             election_timeout_max: ms(self.election_timeout_max),
@@ -107,7 +109,7 @@ impl ConsensusOptions {
             max_in_snapshot_log_to_keep: u64::MAX,
             purge_batch_size: 1,
             enable_pre_vote: Some(true),
-            // A restarted leader would lead at once, before it knows what was committed in the meantime.
+            // Otherwise a restarted leader would resume leading before it learns what was committed while it was down.
             enable_leader_restore: Some(false),
             ..openraft::Config::default()
         };
@@ -120,9 +122,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_valid_and_an_election_before_a_heartbeat_is_refused() {
+    fn defaults_are_valid_and_election_timeout_must_exceed_heartbeat() {
         assert!(ConsensusOptions::default().raft_config("g".into()).is_ok());
-        let hasty = ConsensusOptions { election_timeout_min: Duration::from_millis(1), ..Default::default() };
-        assert!(matches!(hasty.raft_config("g".into()), Err(StartError::Options { .. })));
+        let too_short =
+            ConsensusOptions { election_timeout_min: Duration::from_millis(1), ..Default::default() };
+        assert!(matches!(too_short.raft_config("g".into()), Err(StartError::Options { .. })));
     }
 }

@@ -1,11 +1,13 @@
-//! Recovery of groups whose majority is lost for good: an offline change of their voters.
+//! Offline recovery of a group that has permanently lost its majority.
 //!
-//! A group without a majority of its voters can commit nothing, not even other voters. Here a stopped node is made the only voter of
-//! the groups on its disk, by an entry that no majority has agreed to. This is safe only if no former voter is heard again. The caller
-//! sees to that: it gives the cluster another id, and nodes refuse frames of another cluster.
+//! A group without a majority cannot commit any entry, not even a membership change. Recovery makes a stopped node the
+//! only voter of the groups on its disk, by appending an entry that no majority has agreed to. This is safe only if no
+//! former voter can take part again. The caller ensures that by giving the cluster a new id, because nodes refuse
+//! frames from another cluster.
 
 use crate::codec;
 use crate::error::StartError;
+use crate::replica::checkpointed_machine;
 use crate::type_config::{LeaderId, Membership, Payload, Vote};
 use bytes::Bytes;
 use quorate_machine::{Machine, entry};
@@ -24,12 +26,13 @@ pub struct GroupRecovery {
     pub cut_entries: u64,
     storage: Storage,
     group: GroupStorage,
-    /// The bytes that are written in the place of damaged entries.
+    /// The bytes that replace each damaged entry.
     replacements: Vec<(DamagedEntry, Bytes)>,
 }
 
 impl GroupRecovery {
-    /// Reads the whole log of a group, of which the salvage has cut off `cut_entries`. `None` if nothing of the log is left.
+    /// Plans the recovery by reading the group's whole log. `cut_entries` is the number of entries that the salvage has
+    /// already removed. Returns `None` if no entry can be kept.
     ///
     /// A damaged entry keeps its operations, and loses only the content of its messages. If operations are lost that the checkpoint does
     /// not include, the log ends before them. Later operations would run on another state, and could settle the wrong messages.
@@ -44,20 +47,24 @@ impl GroupRecovery {
         let group = storage.group(id);
         let Some(last) = group.last() else { return Ok(None) };
         group.verify_after(None).await?;
-        let mut last_index = end_of_one_history(&group, last.index).await?;
+        let mut last_index = last_consistent_index(&group, last.index).await?;
         let (mut lost_blocks, mut replacements) = (BTreeSet::new(), Vec::new());
-        let mut damaged_entries = storage.damaged();
+        let mut damaged_entries = storage.log().damaged();
         damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= last_index);
         for damaged in damaged_entries {
-            if let Some(bytes) = storage.corrected(&damaged).await {
+            if let Some(bytes) = storage.log().correct_flipped_bit(&damaged).await {
                 replacements.push((damaged, bytes));
                 continue;
             }
             // A salvaged log begins after the checkpoint.
             let bytes = if damaged.id.index < group.first() {
-                Some(entry::lost())
+                Some(entry::lost_placeholder())
             } else {
-                storage.remains(&damaged).await.and_then(|remains| entry::with_lost_block(&remains))
+                storage
+                    .log()
+                    .read_damaged(&damaged)
+                    .await
+                    .and_then(|remains| entry::with_lost_block(&remains))
             };
             let Some(bytes) = bytes else {
                 let Some(before) = damaged.id.index.checked_sub(1) else { return Ok(None) };
@@ -71,7 +78,7 @@ impl GroupRecovery {
         Ok(Some(Self { last_index, lost_blocks, cut_entries, storage, group, replacements }))
     }
 
-    /// The state of the group after its last kept entry.
+    /// Computes the state of the group after its last kept entry.
     ///
     /// # Errors
     /// When rows or entries cannot be read.
@@ -79,13 +86,7 @@ impl GroupRecovery {
         let id = self.group.id();
         let unreadable = |source| StartError::Storage { group: id, source };
         let recovered = self.group.recovered().await.map_err(unreadable)?;
-        let mut machine = match recovered.applied {
-            None => Machine::new(id),
-            Some(_) => {
-                let rows = recovered.rows.into_iter().map(|row| (row.key, row.value));
-                Machine::load(id, rows).map_err(|source| StartError::Machine { group: id, source })?
-            }
-        };
+        let mut machine = checkpointed_machine(id, recovered.applied, recovered.rows)?;
         for index in self.group.first()..=self.last_index {
             let record = self.group.readable_entry(index).await.map_err(unreadable)?;
             let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == index);
@@ -104,10 +105,10 @@ impl GroupRecovery {
     /// Carries out the plan, and makes `me` the only voter. Durable on return. The salvage must have been accepted.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If the disk fails.
     pub async fn run(self, me: Voter) -> Result<(), StorageError> {
         for (damaged, bytes) in self.replacements {
-            self.storage.replace(&damaged, bytes).await?;
+            self.storage.log().replace(&damaged, bytes).await?;
         }
         self.group.truncate_after(Some(self.last_index)).await?;
         // New replicas begin with this snapshot, because the entries before it cannot be applied again.
@@ -116,9 +117,11 @@ impl GroupRecovery {
     }
 }
 
-/// The last index up to which the log is one leader's history. Each term begins with an entry of Raft itself. If a term begins with
-/// operations, its first entries are lost, and the salvage has found entries in their place that were cut off.
-async fn end_of_one_history(group: &GroupStorage, last_index: u64) -> Result<u64, StorageError> {
+/// Returns the last index up to which the salvaged log is consistent.
+///
+/// Every term begins with a blank or membership entry. If a term begins with a batch, its first entries are lost, and
+/// the salvage has filled the gap with old entries that had been truncated.
+async fn last_consistent_index(group: &GroupStorage, last_index: u64) -> Result<u64, StorageError> {
     for end_of_term in group.last_of_terms(group.first(), last_index) {
         let next = group.readable_entry(end_of_term.index + 1).await?;
         if next.is_some_and(|record| codec::batch_of(record.bytes).is_some()) {
@@ -135,18 +138,18 @@ async fn end_of_one_history(group: &GroupStorage, last_index: u64) -> Result<u64
 async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageError> {
     let last = group.last();
     let voted = group.vote().and_then(|vote| codec::decode_vote(vote.into()).ok());
-    let seen = voted.map_or(0, |vote| vote.leader_id.term).max(last.map_or(0, |last| last.term));
-    let id = LogId { term: seen + 1, index: last.map_or(0, |last| last.index + 1) };
-    // Before the entry: a replica must not have entries of a term that its vote has not reached.
+    let last_term = voted.map_or(0, |vote| vote.leader_id.term).max(last.map_or(0, |last| last.term));
+    let id = LogId { term: last_term + 1, index: last.map_or(0, |last| last.index + 1) };
+    // Save the vote first: a replica must not have entries of a term later than that of its vote.
     let leader_id = LeaderId { term: id.term, voted_for: me };
     group.save_vote(codec::encode_vote(&Vote { leader_id, committed: false })).await?;
     // Without an address, since no other member has to reach it. The leader adds the address before it adds members.
     let membership = Membership::new_with_defaults(vec![BTreeSet::from([me])], [me]);
     let (bytes, block) = codec::encode_payload(&Payload::Membership(membership));
     let (done, durable) = oneshot::channel();
-    let tell = move |written| drop(done.send(written));
-    group.append(vec![Record { id, block, bytes }], Box::new(tell))?;
-    // If the writer ends without an answer, the storage has stopped: the barrier says why.
+    let notify = move |written| drop(done.send(written));
+    group.append(vec![Record { id, block, bytes }], Box::new(notify))?;
+    // If the append failed, the storage has stopped, and `sync` returns the cause.
     match durable.await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => group.sync().await,

@@ -1,17 +1,17 @@
-//! All groups of a node.
+//! The [`Registry`] starts, finds and stops the Raft groups of a node.
 
 use crate::effects::EffectSink;
 use crate::error::{Failure, StartError};
 use crate::group::Group;
 use crate::log_store::LogStore;
 use crate::maintenance::maintain;
-use crate::network::{Factory, Peers, RaftService};
+use crate::network::{ClientFactory, Peers, RaftService};
 use crate::options::ConsensusOptions;
-use crate::pulse::Pulse;
 use crate::repair;
 use crate::replica::Replica;
 use crate::state_machine::StateMachine;
 use crate::status::Leadership;
+use crate::tick_schedule::TickSchedule;
 use crate::timers;
 use crate::type_config::{Peer, Raft, TypeConfig};
 use futures::future::BoxFuture;
@@ -19,7 +19,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{InitializeError, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use quorate_storage::Storage;
-use quorate_types::probe::{self, Fact};
+use quorate_types::simulation::{self, Fact};
 use quorate_types::{ClusterId, GroupId, Voter};
 use quorate_wire::Connect;
 use quorate_wire::peer::raft_server::RaftServer;
@@ -28,22 +28,22 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// The groups that run on this node. A cheap handle.
+/// The groups that run on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Registry {
-    groups: Arc<Groups>,
+    groups: Arc<RegistryState>,
 }
 
-/// What the groups of a node share.
-pub(crate) struct Groups {
+/// The state that all groups of a node share.
+pub(crate) struct RegistryState {
     peers: Arc<Peers>,
     storage: Storage,
     effects: Arc<dyn EffectSink>,
     running: Mutex<BTreeMap<GroupId, Group>>,
-    /// With which voters groups that do not run yet are to begin.
-    first_voters: Mutex<BTreeMap<GroupId, BTreeMap<Voter, String>>>,
-    /// Held while a group starts: nobody may start it twice, or start one behind a shutdown. True once stopping.
-    starting: tokio::sync::Mutex<bool>,
+    /// The initial voters of each group. Repair asks them while the group's log has no readable membership.
+    initial_voters: Mutex<BTreeMap<GroupId, BTreeMap<Voter, String>>>,
+    /// Locked while a group starts, so that it cannot start twice or after a shutdown. True once shutdown has begun.
+    start_lock: tokio::sync::Mutex<bool>,
     failed: watch::Sender<Option<Failure>>,
 }
 
@@ -53,7 +53,7 @@ impl fmt::Debug for Registry {
     }
 }
 
-impl Groups {
+impl RegistryState {
     pub(crate) fn peers(&self) -> &Peers {
         &self.peers
     }
@@ -62,9 +62,9 @@ impl Groups {
         &self.storage
     }
 
-    /// The voters with which a group is to begin that does not run yet.
-    pub(crate) fn first_voters(&self, id: GroupId) -> BTreeMap<Voter, String> {
-        let all = self.first_voters.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Returns the initial voters of a group, with their addresses.
+    pub(crate) fn initial_voters(&self, id: GroupId) -> BTreeMap<Voter, String> {
+        let all = self.initial_voters.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(&id).cloned().unwrap_or_default()
     }
 
@@ -72,14 +72,14 @@ impl Groups {
         self.running().get(&id).cloned()
     }
 
-    /// As long as the guard lives, no group starts. `None` if this one runs already, or the node is stopping.
+    /// Returns a guard that prevents all groups from starting, or `None` if this one runs or the node is stopping.
     pub(crate) async fn prevent_start(&self, id: GroupId) -> Option<tokio::sync::MutexGuard<'_, bool>> {
-        let starting = self.starting.lock().await;
-        (!*starting && self.get(id).is_none()).then_some(starting)
+        let start_lock = self.start_lock.lock().await;
+        (!*start_lock && self.get(id).is_none()).then_some(start_lock)
     }
 
-    fn note_first_voters(&self, id: GroupId, voters: &[(Voter, String)]) {
-        let mut all = self.first_voters.lock().unwrap_or_else(PoisonError::into_inner);
+    fn set_initial_voters(&self, id: GroupId, voters: &[(Voter, String)]) {
+        let mut all = self.initial_voters.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(id, voters.iter().cloned().collect());
     }
 
@@ -89,7 +89,7 @@ impl Groups {
 
     pub(crate) fn fail(&self, failure: Failure) {
         tracing::error!(%failure, "the node must stop");
-        // The first failure is the cause of the others.
+        // Keep only the first failure, which is the cause of any later ones.
         self.failed.send_if_modified(|failed| {
             let first = failed.is_none();
             failed.get_or_insert(failure);
@@ -99,7 +99,7 @@ impl Groups {
 }
 
 impl Registry {
-    /// A registry without groups, for the node that is `me` in `cluster`. Must be called on a tokio runtime.
+    /// Creates an empty registry for node `me` of `cluster`. Must be called on a tokio runtime.
     #[must_use]
     pub fn new(
         me: Voter,
@@ -110,13 +110,13 @@ impl Registry {
         effects: Arc<dyn EffectSink>,
     ) -> Self {
         let mut storage_failed = storage.failed();
-        let groups = Arc::new(Groups {
+        let groups = Arc::new(RegistryState {
             peers: Arc::new(Peers::new(me, cluster, connect, Arc::new(options))),
             storage,
             effects,
             running: Mutex::new(BTreeMap::new()),
-            first_voters: Mutex::default(),
-            starting: tokio::sync::Mutex::new(false),
+            initial_voters: Mutex::default(),
+            start_lock: tokio::sync::Mutex::new(false),
             failed: watch::Sender::new(None),
         });
         let weak = Arc::downgrade(&groups);
@@ -133,79 +133,81 @@ impl Registry {
         Self { groups }
     }
 
-    /// Starts a group on what the disk holds of it. With an empty log, and when this node is one of `first_voters`, the
-    /// group begins with exactly these: every one of them must name the same. Otherwise the replica waits for a leader
-    /// to send it the log.
+    /// Starts a group from its state on disk.
+    ///
+    /// If the log is empty and this node is one of `initial_voters`, initializes the group with these voters. All of
+    /// them must pass the same list. Any other replica with an empty log waits for a leader to contact it.
     ///
     /// # Errors
-    /// [`StartError`]. [`StartError::Damaged`] while the repair of its log is under way: try again later.
+    /// [`StartError`]. On [`StartError::Damaged`] the log is being repaired, and the caller should retry later.
     pub fn start_group(
         &self,
         id: GroupId,
-        first_voters: Option<Vec<(Voter, String)>>,
+        initial_voters: Option<Vec<(Voter, String)>>,
     ) -> BoxFuture<'_, Result<Group, StartError>> {
-        // Boxed, so that nobody who calls it compiles all of it once more.
-        Box::pin(self.start(id, first_voters))
+        // Boxed, so that the large future is not compiled again in every caller.
+        Box::pin(self.start(id, initial_voters))
     }
 
     async fn start(
         &self,
         id: GroupId,
-        first_voters: Option<Vec<(Voter, String)>>,
+        initial_voters: Option<Vec<(Voter, String)>>,
     ) -> Result<Group, StartError> {
         let groups = &self.groups;
-        let starting = groups.starting.lock().await;
-        if *starting {
+        let start_lock = groups.start_lock.lock().await;
+        if *start_lock {
             return Err(StartError::Stopping);
         }
         if groups.get(id).is_some() {
             return Err(StartError::Running(id));
         }
-        let first_voters = first_voters.unwrap_or_default();
-        groups.note_first_voters(id, &first_voters);
-        if !repair::is_ready(groups, id).await.map_err(|source| StartError::Storage { group: id, source })? {
+        let initial_voters = initial_voters.unwrap_or_default();
+        groups.set_initial_voters(id, &initial_voters);
+        if !repair::can_start(groups, id).await.map_err(|source| StartError::Storage { group: id, source })? {
             return Err(StartError::Damaged(id));
         }
         let options = Arc::clone(groups.peers.options());
         let config = Arc::new(options.raft_config(format!("group-{id}"))?);
         let storage = groups.storage.group(id);
         let effects = Arc::clone(&groups.effects);
-        let replica = Replica::recover(groups.peers.me(), id, storage, effects, options.bounds()).await?;
+        let replica =
+            Replica::recover(groups.peers.me(), id, storage, effects, options.replica_options()).await?;
         let log = LogStore::new(Arc::clone(&replica), options.append_bytes);
-        let network = Factory::new(Arc::clone(&groups.peers), Arc::clone(&replica));
+        let network = ClientFactory::new(Arc::clone(&groups.peers), Arc::clone(&replica));
         let machine = StateMachine::new(Arc::clone(&replica));
         let raft = Raft::new(groups.peers.me(), config, network, log, machine)
             .await
             .map_err(|fatal| StartError::Raft { group: id, reason: fatal.to_string() })?;
-        replica.started();
-        initialize(id, groups.peers.me(), &raft, &replica, first_voters).await?;
+        replica.mark_running();
+        initialize(id, groups.peers.me(), &raft, &replica, initial_voters).await?;
 
         let (stop, stopped) = watch::channel(false);
-        let (leads, leadership) = watch::channel(Leadership::default());
-        let (hears, heard) = watch::channel(None);
-        tokio::spawn(watch_leader(Arc::clone(groups), id, raft.clone(), heard, leads));
-        let hand_over_timeout = options.election_timeout_max * 2;
+        let (leadership_sender, leadership) = watch::channel(Leadership::default());
+        let (last_sender_tx, last_sender) = watch::channel(None);
+        tokio::spawn(watch_leader(Arc::clone(groups), id, raft.clone(), last_sender, leadership_sender));
+        let leader_transfer_timeout = options.election_timeout_max * 2;
         tokio::spawn(maintain(Arc::clone(&replica), raft.clone(), options, stopped.clone()));
-        let group = Group::new(raft, replica, leadership, hears, stop, hand_over_timeout);
+        let group = Group::new(raft, replica, leadership, last_sender_tx, stop, leader_transfer_timeout);
         tokio::spawn(timers::run(group.clone(), Arc::clone(&groups.peers), stopped));
         groups.running().insert(id, group.clone());
-        drop(starting);
+        drop(start_lock);
         Ok(group)
     }
 
-    /// A group that runs here.
+    /// Returns the group if it runs on this node.
     #[must_use]
     pub fn group(&self, id: GroupId) -> Option<Group> {
         self.groups.get(id)
     }
 
-    /// All groups that run here, by id.
+    /// Returns all groups that run on this node, ordered by id.
     #[must_use]
     pub fn groups(&self) -> Vec<Group> {
         self.groups.running().values().cloned().collect()
     }
 
-    /// Stops one group's replica; what is on disk of it stays. Nothing when it does not run.
+    /// Stops a group's replica and keeps its data on disk. Does nothing if the group is not running.
     pub async fn stop_group(&self, id: GroupId) {
         let group = self.groups.running().remove(&id);
         if let Some(group) = group {
@@ -213,10 +215,10 @@ impl Registry {
         }
     }
 
-    /// The moments at which the groups of this node show themselves: whoever looks at something again and again does it then.
+    /// Returns the schedule of this node's Raft heartbeats. Other periodic tasks use it to share their wake-ups.
     #[must_use]
-    pub fn pulse(&self) -> Pulse {
-        self.groups.peers.pulse()
+    pub fn tick_schedule(&self) -> TickSchedule {
+        self.groups.peers.tick_schedule()
     }
 
     /// The service for this node's peer port.
@@ -225,16 +227,15 @@ impl Registry {
         RaftService::server(Arc::clone(&self.groups))
     }
 
-    /// Why the node must stop; `None` while it need not. Set once.
+    /// Watches for a fatal error that requires the node to stop. The value is set at most once.
     #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
         self.groups.failed.subscribe()
     }
 
-    /// Stops all groups, each with a last checkpoint. Leadership should have been handed over before. The storage stays
-    /// open.
+    /// Stops all groups, each with a final checkpoint. Transfer leadership first. The storage stays open.
     pub async fn shutdown(&self) {
-        *self.groups.starting.lock().await = true;
+        *self.groups.start_lock.lock().await = true;
         let running = std::mem::take(&mut *self.groups.running());
         for group in running.into_values() {
             group.shutdown().await;
@@ -242,47 +243,47 @@ impl Registry {
     }
 }
 
-/// Begins a new group, if it is this node's to do.
+/// Initializes a new group if this node is one of its initial voters.
 async fn initialize(
     id: GroupId,
     me: Voter,
     raft: &Raft,
     replica: &Replica,
-    first_voters: Vec<(Voter, String)>,
+    initial_voters: Vec<(Voter, String)>,
 ) -> Result<(), StartError> {
     let storage = replica.storage();
     let empty = storage.last().is_none() && storage.purged().is_none() && replica.applied_state().0.is_none();
-    // One that was here before has gone on without this node.
-    let is_new = empty && storage.owed().is_none();
-    if !is_new || !first_voters.iter().any(|(voter, _)| *voter == me) {
+    // If a replica was removed from this node earlier, the group already exists on other nodes.
+    let is_new = empty && storage.catch_up_target().is_none();
+    if !is_new || !initial_voters.iter().any(|(voter, _)| *voter == me) {
         return Ok(());
     }
     let members: BTreeMap<Voter, Peer> =
-        first_voters.into_iter().map(|(voter, address)| (voter, Peer { address })).collect();
+        initial_voters.into_iter().map(|(voter, address)| (voter, Peer { address })).collect();
     match raft.initialize(members).await {
         Ok(()) => Ok(()),
-        // Another first voter was quicker, and has asked for this one's vote already.
+        // Another initial voter started first, and has already requested this replica's vote.
         Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
         Err(error) => Err(StartError::Raft { group: id, reason: error.to_string() }),
     }
 }
 
-/// Tracks the leader until the group's Raft ends, and reports why when it ended by itself.
+/// Publishes changes of the leader until Raft stops. Reports a failure if it stopped unexpectedly.
 async fn watch_leader(
-    groups: Arc<Groups>,
+    groups: Arc<RegistryState>,
     id: GroupId,
     raft: Raft,
-    mut heard: watch::Receiver<Option<(u64, Voter)>>,
-    leads: watch::Sender<Leadership>,
+    mut last_sender: watch::Receiver<Option<(u64, Voter)>>,
+    leadership_sender: watch::Sender<Leadership>,
 ) {
     let mut metrics = raft.server_metrics();
     loop {
-        let now = leadership(&metrics.borrow_watched(), *heard.borrow_and_update());
+        let now = leadership(&metrics.borrow_watched(), *last_sender.borrow_and_update());
         if now.me {
             let (voter, term) = (groups.peers.me(), now.term);
-            probe::tell(|| Fact::Leads { voter, group: id, term });
+            simulation::record(|| Fact::Leading { voter, group: id, term });
         }
-        leads.send_if_modified(|known| {
+        leadership_sender.send_if_modified(|known| {
             let changed = *known != now;
             if changed {
                 *known = now;
@@ -292,21 +293,21 @@ async fn watch_leader(
         tokio::select! {
             biased;
             changed = metrics.changed() => if changed.is_err() { break },
-            Ok(()) = heard.changed() => {}
+            Ok(()) = last_sender.changed() => {}
         }
     }
-    leads.send_modify(|known| known.me = false);
+    leadership_sender.send_modify(|known| known.me = false);
     let ended = raft.metrics().borrow_watched().running_state.clone();
-    if let Some(failure) = ended.err().and_then(|fatal| Failure::of_raft(id, &fatal)) {
+    if let Some(failure) = ended.err().and_then(|fatal| Failure::from_fatal(id, &fatal)) {
         groups.fail(failure);
     }
 }
 
-/// Who leads. Raft reports that this leader was replaced only after it has synced the new vote, which takes long on a slow disk. So a
-/// leader of a later term that was `heard` counts at once.
-fn leadership(metrics: &RaftServerMetrics<TypeConfig>, heard: Option<(u64, Voter)>) -> Leadership {
+/// Determines the current leader. openraft reports that this leader was replaced only after it has synced the new vote,
+/// which takes long on a slow disk. So a request from the leader of a later term (`last_sender`) counts at once.
+fn leadership(metrics: &RaftServerMetrics<TypeConfig>, last_sender: Option<(u64, Voter)>) -> Leadership {
     let own_term = metrics.vote.leader_id.term;
-    let (term, leader, me) = match heard {
+    let (term, leader, me) = match last_sender {
         Some((term, successor)) if metrics.state.is_leader() && term > own_term => {
             (term, Some(successor), false)
         }

@@ -1,12 +1,12 @@
 //! Repair of the log from other replicas.
 //!
-//! The storage reports each entry whose bytes on this disk are damaged. Any replica that has the entry can replace them, whoever leads:
-//! the other node answers from its storage, so it need not run the group. That way all replicas of a group can be damaged in different
-//! places and repair each other before any of them starts.
+//! The storage reports each entry whose bytes on this disk are damaged. Any replica that has the entry can supply them,
+//! not only the leader. A node answers from its storage, even if it is not running the group. So replicas that are
+//! damaged in different places can repair each other before any of them starts.
 //!
-//! A group starts only when everything after its checkpoint is whole: those entries may not be committed, and a leader that cannot read
-//! them could neither commit nor replace them. Before the checkpoint all entries are committed, so the group runs during the repair,
-//! and only reads of the damaged entry wait.
+//! A group starts only when all entries after its checkpoint are intact. Those entries may be uncommitted, and a leader
+//! that cannot read them could neither commit nor replace them. Entries before the checkpoint are committed, so the
+//! group runs during their repair, and only reads of a damaged entry wait.
 //!
 //! If no replica has the entry, the node tries these in turn: it purges an entry that it has applied, installs a snapshot, corrects a
 //! flipped bit, or cuts off an entry that was never committed. If none of them applies, the node stops.
@@ -14,8 +14,8 @@
 use crate::codec;
 use crate::error::Failure;
 use crate::group::members_of;
-use crate::network::{ask_for_entry, ask_for_snapshot};
-use crate::registry::Groups;
+use crate::network::{request_entry, request_snapshot};
+use crate::registry::RegistryState;
 use crate::status::Members;
 use crate::type_config::{Membership, Payload, log_id};
 use quorate_storage::{DamagedEntry, FoundEntry, StorageError};
@@ -28,11 +28,11 @@ use tokio::time::{Instant, sleep};
 /// Time between two attempts to find an entry that no replica had, or whose replicas did not answer.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How long an entry must be irreparable before the node stops. Within this time a new leader replaces an uncommitted entry, and a
-/// checkpoint releases a block that is not needed any more.
+/// checkpoint releases a block that is no longer needed.
 const STOP_AFTER: Duration = Duration::from_secs(10);
 
 /// The result of one attempt to repair an entry.
-enum Attempt {
+enum RepairOutcome {
     Repaired,
     /// Another attempt may succeed.
     Pending,
@@ -41,20 +41,22 @@ enum Attempt {
 }
 
 /// Repairs damaged entries until the storage stops or the registry is dropped.
-pub(crate) async fn run(groups: Weak<Groups>) {
-    let Some(mut damage) = groups.upgrade().map(|groups| groups.storage().damage()) else { return };
+pub(crate) async fn run(groups: Weak<RegistryState>) {
+    let Some(mut damage) = groups.upgrade().map(|groups| groups.storage().log().watch_damage()) else {
+        return;
+    };
     let mut irreparable_since = BTreeMap::new();
     loop {
         damage.mark_unchanged();
         let Some(all) = groups.upgrade() else { return };
         let earlier = std::mem::take(&mut irreparable_since);
         let mut remaining = 0;
-        for entry in all.storage().damaged() {
+        for entry in all.storage().log().damaged() {
             let (group, index) = (entry.group, entry.id.index);
             match repair(&all, &entry).await {
-                Ok(Attempt::Repaired) => continue,
-                Ok(Attempt::Pending) => {}
-                Ok(Attempt::Irreparable) => {
+                Ok(RepairOutcome::Repaired) => continue,
+                Ok(RepairOutcome::Pending) => {}
+                Ok(RepairOutcome::Irreparable) => {
                     let since = earlier.get(&(group, index)).copied().unwrap_or_else(Instant::now);
                     if since.elapsed() >= STOP_AFTER {
                         return all.fail(Failure::Irreparable { group, index });
@@ -74,30 +76,30 @@ pub(crate) async fn run(groups: Weak<Groups>) {
     }
 }
 
-/// Whether a group can start: see the module's description. Reads everything after the checkpoint.
+/// Verifies the entries after a group's checkpoint, and returns whether the group can start.
 ///
 /// # Errors
-/// Only fatal ones.
-pub(crate) async fn is_ready(groups: &Groups, id: GroupId) -> Result<bool, StorageError> {
-    if is_waiting(groups, id).await {
+/// If the storage has failed.
+pub(crate) async fn can_start(groups: &RegistryState, id: GroupId) -> Result<bool, StorageError> {
+    if is_blocked_by_damage(groups, id).await {
         return Ok(false);
     }
     let storage = groups.storage().group(id);
-    let (applied, _) = storage.progress().await;
+    let (applied, _) = storage.checkpoint_metadata().await;
     storage.readable_entry(storage.first()).await?;
     storage.verify_after(applied.map(|applied| applied.index)).await?;
-    Ok(!is_waiting(groups, id).await)
+    Ok(!is_blocked_by_damage(groups, id).await)
 }
 
-/// Whether a group does not run, and cannot start before its log is repaired.
-pub(crate) async fn is_waiting(groups: &Groups, id: GroupId) -> bool {
-    let damaged = groups.storage().damaged();
+/// Returns whether a group is stopped and cannot start until its log is repaired.
+pub(crate) async fn is_blocked_by_damage(groups: &RegistryState, id: GroupId) -> bool {
+    let damaged = groups.storage().log().damaged();
     if groups.get(id).is_some() || damaged.iter().all(|entry| entry.group != id) {
         return false;
     }
     let storage = groups.storage().group(id);
-    let (applied, _) = storage.progress().await;
-    // Raft reads the first entry of the log when it starts, and all that may not be committed.
+    let (applied, _) = storage.checkpoint_metadata().await;
+    // At startup openraft reads the first entry of the log, and all entries that may be uncommitted.
     let is_needed = |index| index == storage.first() || is_after(index, applied);
     damaged.iter().any(|entry| entry.group == id && is_needed(entry.id.index))
 }
@@ -106,8 +108,8 @@ fn is_after(index: u64, applied: Option<LogId>) -> bool {
     applied.is_none_or(|applied| applied.index < index)
 }
 
-/// Gets the bytes of an entry from another replica and writes them again, or tries what the module's description lists.
-async fn repair(groups: &Arc<Groups>, entry: &DamagedEntry) -> Result<Attempt, StorageError> {
+/// Fetches an entry from another replica and rewrites it, or tries the fallbacks in the module documentation.
+async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<RepairOutcome, StorageError> {
     let (group, index) = (entry.group, entry.id.index);
     let mut members = members(groups, group).await?;
     let is_known = !members.addresses.is_empty();
@@ -115,11 +117,11 @@ async fn repair(groups: &Arc<Groups>, entry: &DamagedEntry) -> Result<Attempt, S
     // The answers of the other voters; `None` for a voter that did not answer.
     let (mut answers, mut purged) = (Vec::new(), Vec::new());
     for (member, address) in &members.addresses {
-        let answer = ask_for_entry(groups.peers(), *member, address, entry).await;
+        let answer = request_entry(groups.peers(), *member, address, entry).await;
         match &answer {
-            Ok(FoundEntry::Whole(bytes)) if groups.storage().repair(entry, bytes.clone()).await? => {
+            Ok(FoundEntry::Intact(bytes)) if groups.storage().log().repair(entry, bytes.clone()).await? => {
                 tracing::info!(%group, index, from = %member, "a damaged entry was repaired");
-                return Ok(Attempt::Repaired);
+                return Ok(RepairOutcome::Repaired);
             }
             Ok(FoundEntry::Purged) => purged.push((member, address)),
             Ok(_) => {}
@@ -132,43 +134,46 @@ async fn repair(groups: &Arc<Groups>, entry: &DamagedEntry) -> Result<Attempt, S
     let successor = purged.iter().map(|(member, _)| **member).find(|member| members.voters.contains(member));
     purge_if_applied(groups, entry, successor).await?;
     let storage = groups.storage().group(group);
-    let blocks_start = is_waiting(groups, group).await && is_after(index, storage.progress().await.0);
+    let blocks_start =
+        is_blocked_by_damage(groups, group).await && is_after(index, storage.checkpoint_metadata().await.0);
     for (member, address) in purged.iter().filter(|_| blocks_start) {
-        match ask_for_snapshot(groups.peers(), **member, address, group).await {
-            Ok(()) => return Ok(Attempt::Repaired),
+        match request_snapshot(groups.peers(), **member, address, group).await {
+            Ok(()) => return Ok(RepairOutcome::Repaired),
             Err(error) => tracing::debug!(%member, %error, "a member did not send a snapshot"),
         }
     }
     // A member that has purged the entry is ahead of this replica, which will not need the entry either.
     if !is_known || !purged.is_empty() || answers.contains(&None) {
-        return Ok(Attempt::Pending);
+        return Ok(RepairOutcome::Pending);
     }
     // This replica may be one of the majority that confirmed the entry, unless no other voter has ever had it.
     let never_committed = !answers.is_empty() && answers.iter().flatten().all(|a| *a == FoundEntry::Absent);
     if blocks_start && never_committed {
-        tracing::warn!(%group, index, "a damaged entry was never committed: it is cut off");
+        tracing::warn!(%group, index, "truncating a damaged entry that was never committed");
         storage.truncate_after(index.checked_sub(1)).await?;
-        return Ok(Attempt::Repaired);
+        return Ok(RepairOutcome::Repaired);
     }
-    let Some(corrected) = groups.storage().corrected(entry).await else { return Ok(Attempt::Irreparable) };
-    tracing::warn!(%group, index, "no replica has a damaged entry: its flipped bit is corrected");
-    groups.storage().repair(entry, corrected).await?;
-    Ok(Attempt::Repaired)
+    let Some(corrected) = groups.storage().log().correct_flipped_bit(entry).await else {
+        return Ok(RepairOutcome::Irreparable);
+    };
+    tracing::warn!(%group, index, "no replica has an intact copy of a damaged entry; correcting a flipped bit");
+    groups.storage().log().repair(entry, corrected).await?;
+    Ok(RepairOutcome::Repaired)
 }
 
 /// Begins to purge the log through an entry that this replica has applied, so that Raft never reads it. The entry stays damaged if messages
 /// in it are still needed. `successor` is a voter that has purged the entry.
 async fn purge_if_applied(
-    groups: &Groups,
+    groups: &RegistryState,
     entry: &DamagedEntry,
     successor: Option<Voter>,
 ) -> Result<(), StorageError> {
     let (storage, index) = (groups.storage().group(entry.group), entry.id.index);
-    if index < storage.first() || is_after(index, storage.progress().await.0) {
+    if index < storage.first() || is_after(index, storage.checkpoint_metadata().await.0) {
         return Ok(());
     }
     if let Some(group) = groups.get(entry.group) {
-        // The calls of Raft fail only when it has ended.
+        // These calls fail only if Raft has stopped.
         let raft = group.raft();
         // Raft purges only entries that a snapshot covers. It resumes a purge that it postponed as leader only after a new snapshot.
         let term = group.replica().applied_state().0.map_or(0, |applied| applied.term);
@@ -190,13 +195,13 @@ async fn purge_if_applied(
     Ok(())
 }
 
-/// The members of a group, by what this node knows. The group need not run.
-async fn members(groups: &Groups, id: GroupId) -> Result<Members, StorageError> {
+/// Returns the newest membership of a group that this node knows, even if the group is not running.
+async fn members(groups: &RegistryState, id: GroupId) -> Result<Members, StorageError> {
     if let Some(group) = groups.get(id) {
         return Ok(group.members());
     }
     let storage = groups.storage().group(id);
-    let (applied, meta) = storage.progress().await;
+    let (applied, meta) = storage.checkpoint_metadata().await;
     let stored = meta.and_then(|meta| codec::decode_snapshot_meta(meta.into()).ok());
     let mut membership: Option<Membership> = stored.map(|meta| meta.last_membership.membership().clone());
     // Raft uses the newest membership of the log, committed or not.
@@ -210,6 +215,6 @@ async fn members(groups: &Groups, id: GroupId) -> Result<Members, StorageError> 
     if let Some(membership) = membership {
         return Ok(members_of(&membership));
     }
-    let addresses = groups.first_voters(id);
+    let addresses = groups.initial_voters(id);
     Ok(Members { voters: addresses.keys().copied().collect(), addresses, ..Members::default() })
 }

@@ -1,7 +1,7 @@
 //! openraft's runtime: tokio, with randomness that a simulation can seed.
 //!
-//! openraft draws only its election timeouts from it. Its own deterministic runtime keeps the seed in a task-local,
-//! which tasks spawned by the gRPC server do not inherit; a thread-local reaches all of them.
+//! openraft uses randomness only for its election timeouts. Its own deterministic runtime keeps the seed in a
+//! task-local, which tasks spawned by the gRPC server do not inherit. This one uses a thread-local instead.
 
 use openraft_rt::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime, TokioWatch};
@@ -16,22 +16,22 @@ thread_local! {
     static RNG: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
 }
 
-/// Makes all randomness that Raft draws on this thread follow from `seed`. A simulation calls it first, on the one
-/// thread that it runs on. A thread that was never seeded seeds itself from the operating system.
+/// Seeds the random numbers that Raft uses on this thread. A simulation calls this first, on its only thread. Other
+/// threads are seeded from the operating system.
 pub fn seed_thread(seed: u64) {
     RNG.with(|rng| *rng.borrow_mut() = Some(SmallRng::seed_from_u64(seed)));
 }
 
-/// The next random number of this thread.
+/// Returns the next random number of this thread.
 fn next_u64() -> u64 {
     RNG.with(|rng| {
-        // A hasher's keys come from the operating system, and asking for them cannot fail.
+        // `RandomState` gets its keys from the operating system, and cannot fail.
         let from_os = || SmallRng::seed_from_u64(RandomState::new().hash_one(std::thread::current().id()));
         rng.borrow_mut().get_or_insert_with(from_os).next_u64()
     })
 }
 
-/// tokio with a seedable generator.
+/// openraft's tokio runtime with a seedable random number generator.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seeded_thread_draws_the_same_numbers_again() {
+    fn same_seed_gives_the_same_numbers() {
         let draw = |seed| {
             seed_thread(seed);
             [next_u64(), Runtime::thread_rng().next_u64(), next_u64()]

@@ -1,4 +1,4 @@
-//! openraft's state machine over a [`Replica`].
+//! Implements openraft's state machine traits on a [`Replica`].
 
 use crate::codec;
 use crate::replica::{Image, Replica};
@@ -14,14 +14,14 @@ use std::sync::Arc;
 /// one thread.
 const YIELD_ENTRIES: usize = 64;
 
-/// Applies what is committed. Owned by openraft's worker, so that everything here happens one after the other.
+/// Applies committed entries. Owned by openraft's worker task, so its methods never run concurrently.
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     replica: Arc<Replica>,
 }
 
 impl StateMachine {
-    /// Over `replica`.
+    /// Creates the adapter for `replica`.
     pub(crate) fn new(replica: Arc<Replica>) -> Self {
         Self { replica }
     }
@@ -46,7 +46,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if let Some(responder) = responder {
                 responder.send(applied.replies);
             }
-            self.replica.tell(applied.at, applied.effects, applied.caught_up);
+            self.replica.emit_effects(applied.at, applied.effects, applied.caught_up);
             since_yield += 1;
             if since_yield == YIELD_ENTRIES {
                 since_yield = 0;
@@ -71,7 +71,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Reads the state and writes it to a snapshot file; entries are applied meanwhile.
+/// Reads the state and writes it to a snapshot file, while entries continue to be applied.
 pub(crate) struct SnapshotBuilder {
     replica: Arc<Replica>,
 }
@@ -80,9 +80,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Arc<Image>;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, Arc<Image>>> {
-        // The order of DESIGN §5: checkpoint durable, snapshot file durable, openraft told; then the log is purged.
+        // The order matters: sync the checkpoint, sync the snapshot file, then return to openraft. Only then may the
+        // log be purged.
         let (meta, rows) = self.replica.read_state().await?;
-        // openraft looks at the rows before it runs only, and they may be many.
+        // openraft uses the rows only during startup, and there may be many.
         let kept = if self.replica.is_running() { Vec::new() } else { rows.clone() };
         let snapshot = Arc::new(Image::stored(kept));
         if let Some(last) = meta.last_log_id.as_ref().map(log_id) {

@@ -1,61 +1,61 @@
-//! What a replica can say of itself.
+//! The status that a replica reports: its role, leader, members and progress.
 
 use quorate_types::{GroupId, LogId, NodeId, Voter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Who leads a group, as this replica sees it.
+/// The leader of a group, as this replica sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The newest term that this replica knows of.
     pub term: u64,
-    /// The leader of that term, once it has shown itself. A leader that died is named until another is elected.
+    /// The leader of that term, once it has made contact. A dead leader stays here until another one is elected.
     pub leader: Option<Voter>,
-    /// Its peer address.
+    /// The leader's peer address.
     pub leader_address: Option<String>,
-    /// Whether this replica is it.
+    /// Whether this replica is the leader.
     pub me: bool,
 }
 
 impl Leadership {
-    /// Whether this replica leads, and in this term.
+    /// Returns whether this replica is the leader in `term`.
     #[must_use]
-    pub fn is_mine_in(&self, term: u64) -> bool {
+    pub fn is_leader_in(&self, term: u64) -> bool {
         self.me && self.term == term
     }
 }
 
-/// The members of a group. While voters change there may be more of them than before and after.
+/// The members of a group. During a change of voters it includes both the old and the new ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Who votes.
+    /// The members that vote.
     pub voters: BTreeSet<Voter>,
-    /// Who only listens.
+    /// The members that receive the log but do not vote.
     pub learners: BTreeSet<Voter>,
-    /// The voters are changing: until that has ended, a majority of those before and one of those after are needed (Raft §6).
+    /// Whether the group is in joint consensus, which needs a majority of both the old and the new voters (Raft §6).
     pub changing: bool,
-    /// Peer addresses of all of them.
+    /// The peer addresses of all members.
     pub addresses: BTreeMap<Voter, String>,
 }
 
 impl Members {
-    /// The nodes on which the voters are.
+    /// Returns the node ids of the voters.
     #[must_use]
     pub fn voting_nodes(&self) -> Vec<NodeId> {
         self.voters.iter().map(|voter| voter.node).collect()
     }
 }
 
-/// What a replica is doing.
+/// The Raft role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Listens without a vote, or belongs to no group yet.
+    /// Receives the log without voting, or is not a member yet.
     Learner,
     /// Follows a leader.
     Follower,
-    /// Stands for election.
+    /// Campaigns in an election.
     Candidate,
-    /// Leads.
+    /// Leads the group.
     Leader,
     /// Has stopped.
     Stopped,
@@ -73,16 +73,16 @@ impl From<openraft::ServerState> for Role {
     }
 }
 
-/// One replica at one moment.
+/// The status of one replica at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The group.
     pub group: GroupId,
-    /// What this replica is in it.
+    /// This replica's role.
     pub role: Role,
-    /// Who leads.
+    /// The current leader.
     pub leadership: Leadership,
-    /// Who belongs to it.
+    /// The group's members.
     pub members: Members,
     /// Index of the last entry in the log.
     pub last: Option<u64>,
@@ -90,16 +90,16 @@ pub struct GroupStatus {
     pub committed: Option<LogId>,
     /// The newest entry that was applied.
     pub applied: Option<LogId>,
-    /// The entry that the newest snapshot covers.
+    /// The last entry that the newest snapshot covers.
     pub snapshot: Option<LogId>,
-    /// The newest entry that the log no longer has.
+    /// The last purged entry.
     pub purged: Option<LogId>,
     /// On the leader: up to which index each member's log is known to match, `None` before the first answer.
     pub matched: BTreeMap<Voter, Option<u64>>,
-    /// On the leader: how long ago a majority last answered it.
+    /// On the leader: the time since a majority last acknowledged it.
     pub quorum_ack_age: Option<Duration>,
-    /// The machine's chain over everything that was applied: equal on replicas that applied the same entries.
+    /// The running hash over all applied entries. Equal on replicas that applied the same entries.
     pub state_hash: u64,
-    /// Its version of the state machine.
+    /// The state machine version that is active in the group.
     pub machine_version: u32,
 }

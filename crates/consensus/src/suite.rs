@@ -1,4 +1,4 @@
-//! openraft's own contract suite over this crate's adapters and the real storage, on simulated and on real disks.
+//! Runs openraft's storage test suite against this crate's adapters, on simulated and on real disks.
 
 use crate::effects::NoEffects;
 use crate::log_store::LogStore;
@@ -24,7 +24,7 @@ async fn adapters(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>) -> (Storage, L
         group,
         storage.group(group),
         effects,
-        ConsensusOptions::default().bounds(),
+        ConsensusOptions::default().replica_options(),
     )
     .await
     .unwrap();
@@ -56,12 +56,12 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, (Storage, TempDir)> for Re
 }
 
 #[test]
-fn openrafts_suite_passes_on_simulated_disks() {
+fn openraft_suite_passes_on_simulated_disks() {
     Runtime::run(Suite::test_all(Simulated)).unwrap();
 }
 
 #[test]
 #[ignore = "run by `cargo full`"]
-fn openrafts_suite_passes_on_real_disks() {
+fn openraft_suite_passes_on_real_disks() {
     Runtime::run(Suite::test_all(Real)).unwrap();
 }

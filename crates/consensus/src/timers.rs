@@ -1,13 +1,16 @@
-//! When a leader shows itself, and when a follower stands for election: Raft's two timers.
+//! Raft's heartbeat and election timers, which replace openraft's tick.
 //!
-//! openraft's own tick wakes every group some fifteen times a second, and knows of a dead leader only by the end of its
-//! lease. Here a group sleeps until something is due, and a follower stands
+//! openraft's tick wakes every group about 15 times a second, and detects a dead leader only when its *lease* expires:
+//! the time after a leader's last request during which followers refuse to vote for another node. Here a group sleeps
+//! until a timer is due, and a follower campaigns in two cases:
 //!
-//! - at once, over the lease, when the leader's stream broke and nobody listens at its address: its process has ended;
-//! - after a pre-vote (Raft thesis §9.6), when the lease of a silent leader has ended, or nobody led for an election timeout.
+//! - At once and ignoring the lease, if the leader's stream has closed and its port refuses connections. The leader's
+//!   process has then exited.
+//! - After a pre-vote (Raft thesis §9.6), if the leader's lease has expired, or there was no leader for an election
+//!   timeout.
 //!
-//! Whoever is wrong here costs a change of leader, never an entry: what a candidate must have, and how often a voter may
-//! vote, is Raft's as ever.
+//! A wrong decision here causes an unnecessary election but never loses an entry, because Raft's rules for granting
+//! votes still apply.
 
 use crate::group::Group;
 use crate::network::Peers;
@@ -16,7 +19,7 @@ use crate::type_config::{TypeConfig, Vote, raft_log_id};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::Fatal;
 use openraft::raft::TransferLeaderRequest;
-use quorate_types::{Voter, probe};
+use quorate_types::{Voter, simulation};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,59 +27,60 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Voters stand one after the other, by their ids, so that the first wins undisturbed: an election takes two round trips and
-/// a sync. That is what Raft's random timeouts are for, without their collisions.
-const TURN: Duration = Duration::from_millis(100);
-/// A port is asked so long after the last answer: that of a process that is ending may be closed later than its streams.
-const ASKED_AFTER: [Duration; 5] = [
+/// Voters campaign one after another in the order of their ids, this far apart, so that the first one wins without a
+/// split vote. An election takes two round trips and a sync. This replaces Raft's random timeouts, which can collide.
+const VOTER_STAGGER: Duration = Duration::from_millis(100);
+/// Delays before each attempt to connect to the leader's port. An exiting process may close it after its streams.
+const PORT_CHECK_DELAYS: [Duration; 5] = [
     Duration::ZERO,
     Duration::from_millis(20),
     Duration::from_millis(80),
     Duration::from_millis(200),
     Duration::from_millis(400),
 ];
-/// A port that does not answer for so long is not refused.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-/// Raft looks at its clock later than [`Signs::hear`] does.
+/// Timeout of a connection attempt. A timeout does not show that the process has exited.
+const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+/// openraft timestamps a request slightly later than [`LeaderLiveness::record_contact`] does. Wait this much longer, so
+/// that its lease has expired too.
 const LEASE_MARGIN: Duration = Duration::from_millis(20);
 
-/// What a replica hears of a leader.
+/// Evidence of whether the leader is alive: the time of its last request, and the closing of its append stream.
 #[derive(Debug)]
-pub(crate) struct Signs {
-    since: Instant,
-    /// When a request came last, in milliseconds after `since`.
-    heard_ms: AtomicU64,
-    broken: Notify,
+pub(crate) struct LeaderLiveness {
+    epoch: Instant,
+    /// Time of the last request, in milliseconds after `epoch`.
+    last_contact_ms: AtomicU64,
+    stream_closed: Notify,
 }
 
-impl Signs {
+impl LeaderLiveness {
     pub(crate) fn new() -> Self {
-        Self { since: Instant::now(), heard_ms: AtomicU64::new(0), broken: Notify::new() }
+        Self { epoch: Instant::now(), last_contact_ms: AtomicU64::new(0), stream_closed: Notify::new() }
     }
 
-    /// A request came.
-    pub(crate) fn hear(&self) {
-        let ms = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.heard_ms.fetch_max(ms, Ordering::Relaxed);
+    /// Records that a request from the leader has arrived.
+    pub(crate) fn record_contact(&self) {
+        let ms = u64::try_from(self.epoch.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.last_contact_ms.fetch_max(ms, Ordering::Relaxed);
     }
 
-    /// A stream of requests ended.
-    pub(crate) fn broke(&self) {
-        self.broken.notify_one();
+    /// Records that an append stream has closed.
+    pub(crate) fn record_stream_closed(&self) {
+        self.stream_closed.notify_one();
     }
 
-    fn heard(&self) -> Instant {
-        self.since + Duration::from_millis(self.heard_ms.load(Ordering::Relaxed))
+    fn last_contact(&self) -> Instant {
+        self.epoch + Duration::from_millis(self.last_contact_ms.load(Ordering::Relaxed))
     }
 }
 
-/// Until the group stops.
+/// Runs the timers of a group until it stops.
 pub(crate) async fn run(group: Group, peers: Arc<Peers>, mut stop: watch::Receiver<bool>) {
     let timers = Timers { leadership: group.leadership(), group, peers };
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
-        // It ends when Raft has ended.
+        // Returns when Raft has stopped.
         _ = timers.run() => {}
     }
 }
@@ -87,23 +91,23 @@ struct Timers {
     leadership: watch::Receiver<Leadership>,
 }
 
-/// The group's Raft has ended.
-struct Ended;
+/// The group's Raft instance has stopped.
+struct RaftStopped;
 
-impl From<Fatal<TypeConfig>> for Ended {
+impl From<Fatal<TypeConfig>> for RaftStopped {
     fn from(_: Fatal<TypeConfig>) -> Self {
         Self
     }
 }
 
-impl From<watch::error::RecvError> for Ended {
+impl From<watch::error::RecvError> for RaftStopped {
     fn from(_: watch::error::RecvError) -> Self {
         Self
     }
 }
 
 impl Timers {
-    async fn run(mut self) -> Result<(), Ended> {
+    async fn run(mut self) -> Result<(), RaftStopped> {
         let (mut known, mut since) = (Leadership::default(), Instant::now());
         loop {
             let now = self.leadership.borrow_and_update().clone();
@@ -113,141 +117,145 @@ impl Timers {
             match (now.me, now.leader.zip(now.leader_address)) {
                 (true, _) => self.lead().await?,
                 (false, Some((leader, address))) => self.follow(leader, &address, since).await?,
-                (false, None) => self.stand(now.leader).await?,
+                (false, None) => self.campaign_after_timeout(now.leader).await?,
             }
         }
     }
 
-    /// A leader without other traffic shows itself: openraft leaves out whoever answered it just now.
-    async fn lead(&mut self) -> Result<(), Ended> {
-        let (every, pulse) = (self.peers.options().heartbeat_interval, self.peers.pulse());
+    /// Triggers heartbeats until leadership changes. openraft skips followers that have responded recently.
+    async fn lead(&mut self) -> Result<(), RaftStopped> {
+        let (every, schedule) = (self.peers.options().heartbeat_interval, self.peers.tick_schedule());
         loop {
             tokio::select! {
                 biased;
                 changed = self.leadership.changed() => return Ok(changed?),
-                () = sleep_until(pulse.next(every)) => self.group.raft().trigger().heartbeat().await?,
+                () = sleep_until(schedule.next(every)) => self.group.raft().trigger().heartbeat().await?,
             }
         }
     }
 
-    /// `since`: when this leader was first known. Who stood in vain does not wait for another lease.
-    async fn follow(&mut self, leader: Voter, address: &str, since: Instant) -> Result<(), Ended> {
+    /// Waits for the leader to fail, then campaigns. `since` is when this leader became known, so after a failed
+    /// campaign this replica does not wait for another full lease.
+    async fn follow(&mut self, leader: Voter, address: &str, since: Instant) -> Result<(), RaftStopped> {
         let Self { group, peers, leadership } = &mut *self;
         tokio::select! {
             biased;
             changed = leadership.changed() => return Ok(changed?),
-            () = ended(group, peers, address) => {}
-            () = silent(group, peers, since) => {
-                tracing::info!(group = %group.id(), %leader, "the leader is silent");
-                return self.canvass(Some(leader)).await;
+            () = leader_exited(group, peers, address) => {}
+            () = lease_expired(group, peers, since) => {
+                tracing::info!(group = %group.id(), %leader, "no heartbeat from the leader; its lease has expired");
+                return self.start_pre_vote(Some(leader)).await;
             }
         }
-        if self.is_my_turn(Some(leader)).await? {
-            self.succeed(leader).await?;
+        if self.wait_for_turn(Some(leader)).await? {
+            self.campaign_without_lease(leader).await?;
         }
-        self.rest().await
+        self.pause_after_campaign().await
     }
 
-    /// Stands in the place of a leader whose process has ended.
-    async fn succeed(&mut self, leader: Voter) -> Result<(), Ended> {
-        probe::sometimes("stood in the place of a leader that ended");
-        tracing::info!(group = %self.group.id(), %leader, "the leader's process has ended: standing for election");
+    /// Campaigns to replace a leader whose process has exited, without waiting for its lease to expire.
+    async fn campaign_without_lease(&mut self, leader: Voter) -> Result<(), RaftStopped> {
+        simulation::reached("election started because the leader exited");
+        tracing::info!(group = %self.group.id(), %leader, "the leader's process has exited; starting an election");
         let vote: Vote = self.group.raft().server_metrics().borrow_watched().vote;
         let last = self.group.replica().storage().last().map(raft_log_id);
-        // What a leader that hands over asks for: an election over its lease.
+        // Simulate a leadership transfer to this replica, because that election ignores the lease.
         let request = TransferLeaderRequest::new(vote, self.group.replica().me(), last);
         if let Err(error) = self.group.raft().handle_transfer_leader(request).await? {
-            tracing::debug!(group = %self.group.id(), %error, "not standing: the next turn follows");
+            tracing::debug!(group = %self.group.id(), %error, "cannot start an election now; will retry");
             return Ok(());
         }
-        // A voter with less in its log may have stood before, in the same term: it cannot win, but has voted for itself. The
-        // next term is asked for before it stands again; by a pre-vote, so that it does not do the same.
-        let led = self.leadership.wait_for(|now| now.leader.is_some() && now.leader != Some(leader));
-        match timeout(TURN / 2, led).await {
+        // A voter with a shorter log may already have campaigned in the same term. It cannot win, but it has voted for
+        // itself. So campaign in the next term before that voter tries again, with a pre-vote to avoid another split.
+        let elected = self.leadership.wait_for(|now| now.leader.is_some() && now.leader != Some(leader));
+        match timeout(VOTER_STAGGER / 2, elected).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) => return Err(error.into()),
             Err(_) => {}
         }
-        probe::sometimes("asked for the next term");
+        simulation::reached("election retried in the next term");
         self.group.raft().trigger().elect(true).await?;
         Ok(())
     }
 
-    /// Nobody is known to lead, or one that is no member any more: one stands after an election timeout, and again.
-    async fn stand(&mut self, former: Option<Voter>) -> Result<(), Ended> {
+    /// Campaigns after an election timeout. Used while no leader is known, or the leader is no longer a member.
+    async fn campaign_after_timeout(&mut self, former_leader: Option<Voter>) -> Result<(), RaftStopped> {
         let voters = self.group.members().voters;
         let alone = voters.len() == 1 && voters.contains(&self.group.replica().me());
         if !alone {
-            let patience = self.peers.options().election_timeout_min;
-            if let Ok(changed) = timeout(patience, self.leadership.changed()).await {
+            let election_timeout = self.peers.options().election_timeout_min;
+            if let Ok(changed) = timeout(election_timeout, self.leadership.changed()).await {
                 return Ok(changed?);
             }
         }
-        self.canvass(former).await
+        self.start_pre_vote(former_leader).await
     }
 
-    /// Asks for a pre-vote, and stands if it is granted.
-    async fn canvass(&mut self, leader: Option<Voter>) -> Result<(), Ended> {
-        if self.is_my_turn(leader).await? {
-            probe::sometimes("asked for a pre-vote");
+    /// Waits for this voter's turn and starts a pre-vote. openraft starts the election if the pre-vote succeeds.
+    async fn start_pre_vote(&mut self, leader: Option<Voter>) -> Result<(), RaftStopped> {
+        if self.wait_for_turn(leader).await? {
+            simulation::reached("pre-vote requested");
             self.group.raft().trigger().elect(true).await?;
         }
-        self.rest().await
+        self.pause_after_campaign().await
     }
 
-    /// Waits until the voters before this one have had their chance. False when somebody leads by then, or when this replica
-    /// has no vote, or not yet again ([`quorate_storage::GroupStorage::owed`]). One whose vote goes with an entry that is not
-    /// committed yet may be the only one that has this entry: nobody else can win then.
-    async fn is_my_turn(&mut self, former: Option<Voter>) -> Result<bool, Ended> {
+    /// Waits until the voters with lower ids have had their chance, and returns whether this replica should campaign.
+    ///
+    /// Returns false if a leader has been elected by then, if this replica is not a voter, or if it has not yet caught
+    /// up with a replica that was removed from this node ([`quorate_storage::GroupStorage::catch_up_target`]). A voter whose
+    /// removal is not committed yet may campaign: it may be the only one that has that entry, and then no other can
+    /// win.
+    async fn wait_for_turn(&mut self, former_leader: Option<Voter>) -> Result<bool, RaftStopped> {
         let me = self.group.replica().me();
         let voters = self.group.members().voters;
         let may_stand = voters.contains(&me) || self.group.applied_members().voters.contains(&me);
-        if !may_stand || self.group.replica().storage().owed().is_some() {
+        if !may_stand || self.group.replica().storage().catch_up_target().is_some() {
             return Ok(false);
         }
-        let before = voters.iter().filter(|v| **v < me && Some(**v) != former).count();
-        let turn = TURN * u32::try_from(before).unwrap_or(u32::MAX);
-        let led = self.leadership.wait_for(|now| now.leader.is_some() && now.leader != former);
-        match timeout(turn, led).await {
+        let before = voters.iter().filter(|v| **v < me && Some(**v) != former_leader).count();
+        let turn = VOTER_STAGGER * u32::try_from(before).unwrap_or(u32::MAX);
+        let elected = self.leadership.wait_for(|now| now.leader.is_some() && now.leader != former_leader);
+        match timeout(turn, elected).await {
             Ok(Ok(_)) => Ok(false),
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Ok(true),
         }
     }
 
-    /// The others get the time that an election takes before this one stands again.
-    async fn rest(&mut self) -> Result<(), Ended> {
-        let patience = self.peers.options().election_timeout_min;
-        match timeout(patience, self.leadership.changed()).await {
+    /// Gives the other voters one election timeout before this replica campaigns again.
+    async fn pause_after_campaign(&mut self) -> Result<(), RaftStopped> {
+        let election_timeout = self.peers.options().election_timeout_min;
+        match timeout(election_timeout, self.leadership.changed()).await {
             Ok(changed) => Ok(changed?),
             Err(_) => Ok(()),
         }
     }
 }
 
-/// Resolves when the process at `address` has ended.
-async fn ended(group: &Group, peers: &Peers, address: &str) {
+/// Waits until an append stream has closed and `address` refuses connections.
+async fn leader_exited(group: &Group, peers: &Peers, address: &str) {
     loop {
-        group.signs().broken.notified().await;
-        for after in ASKED_AFTER {
+        group.leader_liveness().stream_closed.notified().await;
+        for after in PORT_CHECK_DELAYS {
             sleep(after).await;
-            if is_refused(peers, address).await {
+            if refuses_connections(peers, address).await {
                 return;
             }
         }
     }
 }
 
-async fn is_refused(peers: &Peers, address: &str) -> bool {
-    let answer = timeout(ANSWER_WITHIN, peers.probe(address)).await;
+async fn refuses_connections(peers: &Peers, address: &str) -> bool {
+    let answer = timeout(PORT_CHECK_TIMEOUT, peers.probe(address)).await;
     matches!(answer, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Resolves when the lease of the leader that was known at `since` has ended.
-async fn silent(group: &Group, peers: &Peers, since: Instant) {
+/// Waits until the leader's lease has expired, counting from its last request or from `since`, whichever is later.
+async fn lease_expired(group: &Group, peers: &Peers, since: Instant) {
     let lease = peers.options().election_timeout_max + LEASE_MARGIN;
     loop {
-        let end = group.signs().heard().max(since) + lease;
+        let end = group.leader_liveness().last_contact().max(since) + lease;
         if end <= Instant::now() {
             return;
         }

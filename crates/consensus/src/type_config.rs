@@ -1,5 +1,5 @@
-//! The types with which openraft is instantiated. All formats on disk and on the wire are this crate's own
-//! ([`crate::codec`]); openraft's types never leave memory.
+//! The type parameters of openraft, and aliases for the resulting types. These types exist only in memory:
+//! [`crate::codec`] defines the formats for disk and network.
 
 use crate::runtime::Runtime;
 use crate::state_machine::StateMachine;
@@ -10,27 +10,27 @@ use quorate_types::{LogId, Voter};
 use std::fmt;
 use tokio::sync::oneshot;
 
-/// How openraft is instantiated for every group.
+/// openraft's type configuration, the same for every group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TypeConfig;
 
-/// A leader as openraft counts them: at most one a term, so a place in the log is (term, index).
+/// openraft's leader id for standard Raft: at most one leader per term, so a log id is (term, index).
 pub(crate) type LeaderId = leader_id_std::LeaderId<u64, Voter>;
-/// What remains of a leader's id once a majority granted it: the term.
+/// The id of an elected leader, which is only its term.
 pub(crate) type CommittedLeaderId = leader_id_std::CommittedLeaderId<u64>;
-/// A place in the log in openraft's clothes.
+/// openraft's form of a [`LogId`].
 pub(crate) type RaftLogId = openraft::LogId<CommittedLeaderId>;
-/// Who was voted for in which term.
+/// A term and the candidate that this replica voted for in it.
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-/// What an entry carries.
+/// The content of an entry: blank, a membership or a batch.
 pub(crate) type Payload = openraft::EntryPayload<EntryData, Voter, Peer>;
 /// One Raft entry.
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
-/// Who votes and who listens.
+/// The voters and learners of a group.
 pub(crate) type Membership = openraft::Membership<Voter, Peer>;
-/// A membership and the entry that made it.
+/// A membership and the id of its log entry.
 pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Voter, Peer>;
-/// Where a snapshot stands.
+/// The last log id and the membership of a snapshot.
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Voter, Peer>;
 /// One group's openraft instance.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -57,32 +57,32 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// An encoded batch on its way through Raft.
+/// The application data of a Raft entry: an encoded batch.
 pub(crate) struct EntryData {
-    /// The batch as the machine encodes it. Never looked into by Raft.
+    /// The batch in the state machine's encoding. Opaque to Raft.
     pub(crate) bytes: Bytes,
-    /// Whether it carries message payloads that may outlive the Raft log.
+    /// Whether the batch contains message payloads, which may outlive the Raft log.
     pub(crate) block: bool,
-    /// Tells the batcher of the proposing leader that the leader's own fsync of this entry is done. Lives in memory
-    /// only: an entry that was read or received has none.
+    /// Notifies the batcher when the leader has synced this entry. `None` for an entry read from disk or received from
+    /// a peer.
     flushed: Option<oneshot::Sender<()>>,
 }
 
 impl EntryData {
-    /// An entry that nobody waits for.
+    /// Creates an entry without a flush signal.
     pub(crate) fn new(bytes: Bytes, block: bool) -> Self {
         Self { bytes, block, flushed: None }
     }
 
-    /// An entry and the signal of the leader's own fsync of it. The signal is dropped unfired when the entry is
+    /// Creates an entry and a receiver that resolves when the leader has synced it. The receiver fails if the entry is
     /// refused or the node stops.
-    pub(crate) fn with_signal(bytes: Bytes, block: bool) -> (Self, oneshot::Receiver<()>) {
+    pub(crate) fn with_flush_signal(bytes: Bytes, block: bool) -> (Self, oneshot::Receiver<()>) {
         let (flushed, signal) = oneshot::channel();
         (Self { bytes, block, flushed: Some(flushed) }, signal)
     }
 
-    /// Takes the signal out, to be fired after the fsync.
-    pub(crate) fn take_signal(&mut self) -> Option<oneshot::Sender<()>> {
+    /// Takes the flush signal, which the caller fires after the sync.
+    pub(crate) fn take_flush_signal(&mut self) -> Option<oneshot::Sender<()>> {
         self.flushed.take()
     }
 }
@@ -112,11 +112,11 @@ impl fmt::Display for EntryData {
     }
 }
 
-/// The replies to one entry: one per operation, none for an entry of Raft's own.
+/// The replies to one entry: one per operation, none for a blank or membership entry.
 #[derive(Debug, Default)]
 pub(crate) struct Replies(pub(crate) Vec<Reply>);
 
-/// Where a member's peer port is.
+/// The address of a member's peer port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Peer {
     /// `host:port`.
@@ -129,12 +129,12 @@ impl fmt::Display for Peer {
     }
 }
 
-/// A place in the log in openraft's clothes.
+/// Converts a [`LogId`] to openraft's type.
 pub(crate) fn raft_log_id(id: LogId) -> RaftLogId {
     RaftLogId { leader_id: CommittedLeaderId::new(id.term), index: id.index }
 }
 
-/// A place in the log in everybody else's.
+/// Converts openraft's log id to a [`LogId`].
 pub(crate) fn log_id(id: &RaftLogId) -> LogId {
     LogId { term: id.leader_id.term, index: id.index }
 }

@@ -1,4 +1,4 @@
-//! Values of any type, made by what it takes to read one: serde asks for parts, and each is drawn.
+//! A serde deserializer that generates values of any type. It draws each field that serde requests from a [`Source`].
 
 use crate::source::Source;
 use serde::de::value::U32Deserializer;
@@ -9,15 +9,15 @@ use serde::de::{
 use std::fmt;
 use thiserror::Error;
 
-/// Elements of a list, at most: targets are about shapes, not about sizes.
+/// Maximum length of a generated list or map. Fuzz targets test structure, not size.
 const ELEMENTS_MAX: usize = 3;
 
-/// What was drawn is no value of the type.
+/// The generated data is not a valid value of the requested type.
 #[derive(Debug, Error)]
 #[error("{0}")]
-pub struct Unsuited(String);
+pub struct InvalidValue(String);
 
-impl Error for Unsuited {
+impl Error for InvalidValue {
     fn custom<T: fmt::Display>(message: T) -> Self {
         Self(message.to_string())
     }
@@ -25,14 +25,14 @@ impl Error for Unsuited {
 
 pub(crate) struct Any<'s, 'a> {
     pub(crate) source: &'s mut Source<'a>,
-    pub(crate) human: bool,
+    pub(crate) human_readable: bool,
 }
 
 macro_rules! numbers {
     ($($method:ident $visit:ident $type:ty),*) => {
         $(
-            #[expect(clippy::cast_possible_truncation, reason = "what is left of the number is as good")]
-            fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+            #[expect(clippy::cast_possible_truncation, reason = "a truncated random number is equally useful")]
+            fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
                 visitor.$visit(self.source.number() as $type)
             }
         )*
@@ -40,7 +40,7 @@ macro_rules! numbers {
 }
 
 impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
-    type Error = Unsuited;
+    type Error = InvalidValue;
 
     numbers! {
         deserialize_u8 visit_u8 u8,
@@ -51,57 +51,57 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
         deserialize_i32 visit_i32 i32
     }
 
-    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_u64(self.source.number())
     }
 
-    fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_i64(self.source.number().cast_signed())
     }
 
-    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_u128(u128::from(self.source.number()) << (self.source.byte() % 65))
     }
 
-    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_f32(f32::from(self.source.byte()))
     }
 
-    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_f64(f64::from(self.source.byte()))
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_bool(self.source.flip())
     }
 
-    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_char(char::from(self.source.byte()))
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_string(self.source.text())
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_string(self.source.text())
     }
 
-    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         self.deserialize_byte_buf(visitor)
     }
 
-    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
-        // Bytes may be something encoded, and nothing at all is mostly something.
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
+        // The bytes may be a nested encoding, for which the empty input is usually valid. So generate that often.
         let len_max = if self.source.flip() { 40 } else { 0 };
         visitor.visit_byte_buf(self.source.bytes(len_max))
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         if self.source.flip() { visitor.visit_some(self) } else { visitor.visit_none() }
     }
 
-    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_unit()
     }
 
@@ -109,7 +109,7 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Unsuited> {
+    ) -> Result<V::Value, InvalidValue> {
         visitor.visit_unit()
     }
 
@@ -117,31 +117,35 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Unsuited> {
+    ) -> Result<V::Value, InvalidValue> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
-        let left = self.source.below(ELEMENTS_MAX + 1);
-        visitor.visit_seq(Elements { any: self, left })
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
+        let remaining = self.source.below(ELEMENTS_MAX + 1);
+        visitor.visit_seq(Elements { any: self, remaining })
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Unsuited> {
-        visitor.visit_seq(Elements { any: self, left })
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        remaining: usize,
+        visitor: V,
+    ) -> Result<V::Value, InvalidValue> {
+        visitor.visit_seq(Elements { any: self, remaining })
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
-        left: usize,
+        remaining: usize,
         visitor: V,
-    ) -> Result<V::Value, Unsuited> {
-        self.deserialize_tuple(left, visitor)
+    ) -> Result<V::Value, InvalidValue> {
+        self.deserialize_tuple(remaining, visitor)
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
-        let left = self.source.below(ELEMENTS_MAX + 1);
-        visitor.visit_map(Elements { any: self, left })
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
+        let remaining = self.source.below(ELEMENTS_MAX + 1);
+        visitor.visit_map(Elements { any: self, remaining })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -149,7 +153,7 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
         _: &'static str,
         fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Unsuited> {
+    ) -> Result<V::Value, InvalidValue> {
         self.deserialize_tuple(fields.len(), visitor)
     }
 
@@ -158,51 +162,54 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
         _: &'static str,
         variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Unsuited> {
+    ) -> Result<V::Value, InvalidValue> {
         let index = u32::try_from(self.source.below(variants.len())).unwrap_or_default();
         visitor.visit_enum(Variant { any: self, index })
     }
 
-    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         if self.source.flip() { self.deserialize_str(visitor) } else { self.deserialize_u64(visitor) }
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsuited> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         visitor.visit_unit()
     }
 
     fn is_human_readable(&self) -> bool {
-        self.human
+        self.human_readable
     }
 }
 
 struct Elements<'r, 's, 'a> {
     any: &'r mut Any<'s, 'a>,
-    left: usize,
+    remaining: usize,
 }
 
 impl<'de> SeqAccess<'de> for Elements<'_, '_, '_> {
-    type Error = Unsuited;
+    type Error = InvalidValue;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Unsuited> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.left = left;
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, InvalidValue> {
+        let Some(remaining) = self.remaining.checked_sub(1) else { return Ok(None) };
+        self.remaining = remaining;
         seed.deserialize(&mut *self.any).map(Some)
     }
 }
 
 impl<'de> MapAccess<'de> for Elements<'_, '_, '_> {
-    type Error = Unsuited;
+    type Error = InvalidValue;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Unsuited> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, InvalidValue> {
         self.next_element_seed(seed)
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Unsuited> {
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, InvalidValue> {
         seed.deserialize(&mut *self.any)
     }
 }
@@ -213,27 +220,27 @@ struct Variant<'r, 's, 'a> {
 }
 
 impl<'de> EnumAccess<'de> for Variant<'_, '_, '_> {
-    type Error = Unsuited;
+    type Error = InvalidValue;
     type Variant = Self;
 
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Unsuited> {
-        let index: U32Deserializer<Unsuited> = self.index.into_deserializer();
+    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), InvalidValue> {
+        let index: U32Deserializer<InvalidValue> = self.index.into_deserializer();
         Ok((seed.deserialize(index)?, self))
     }
 }
 
 impl<'de> VariantAccess<'de> for Variant<'_, '_, '_> {
-    type Error = Unsuited;
+    type Error = InvalidValue;
 
-    fn unit_variant(self) -> Result<(), Unsuited> {
+    fn unit_variant(self) -> Result<(), InvalidValue> {
         Ok(())
     }
 
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Unsuited> {
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, InvalidValue> {
         seed.deserialize(&mut *self.any)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Unsuited> {
+    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, InvalidValue> {
         self.any.deserialize_tuple(len, visitor)
     }
 
@@ -241,7 +248,7 @@ impl<'de> VariantAccess<'de> for Variant<'_, '_, '_> {
         self,
         fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Unsuited> {
+    ) -> Result<V::Value, InvalidValue> {
         self.any.deserialize_tuple(fields.len(), visitor)
     }
 }
@@ -262,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn every_variant_is_drawn_and_every_kind_of_part() {
+    fn every_variant_and_field_kind_is_generated() {
         let mut seen = BTreeSet::new();
         for n in 0..=u8::MAX {
             let bytes = [n, 0, n / 4, n / 2, n, n / 3, 1, 2, 3, 4, 5];

@@ -1,12 +1,13 @@
-//! What may become of bytes.
+//! Mutations that corrupt encoded bytes.
 
 use crate::source::Source;
 
-/// Bytes that mean something in one of the formats: ends of ranges, markers of bincode's longer numbers, protobuf's continuation.
-const BYTES: [u8; 12] = [0, 1, 2, 0x7f, 0x80, 0xf0, 0xfb, 0xfc, 0xfd, 0xfe, 0xff, b'"'];
+/// Bytes that are special in some format: range boundaries, bincode's integer markers, protobuf's continuation bit.
+const SPECIAL_BYTES: [u8; 12] = [0, 1, 2, 0x7f, 0x80, 0xf0, 0xfb, 0xfc, 0xfd, 0xfe, 0xff, b'"'];
 
 impl Source<'_> {
-    /// Damages bytes in up to four places: bits and numbers change, pieces are lost, doubled, moved or put in, the end goes.
+    /// Applies one to four mutations: flips a bit, overwrites a byte or an integer, truncates, or deletes, duplicates,
+    /// moves or inserts bytes.
     pub fn damage(&mut self, bytes: &mut Vec<u8>) {
         for _ in 0..=self.below(4) {
             self.damage_once(bytes);
@@ -19,12 +20,12 @@ impl Source<'_> {
         match self.byte() % 10 {
             0 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (self.byte() % 8)),
             1 => {
-                let byte = self.one(&BYTES).copied().unwrap_or_default();
+                let byte = self.choose(&SPECIAL_BYTES).copied().unwrap_or_default();
                 bytes.iter_mut().skip(at).take(1).for_each(|found| *found = byte);
             }
             2 => bytes.truncate(at),
             3 if at < bytes.len() => drop(bytes.drain(piece)),
-            4 => self.put_in(bytes, at),
+            4 => self.insert_bytes(bytes, at),
             5 if at < bytes.len() => {
                 let doubled = bytes[piece.clone()].to_vec();
                 drop(bytes.splice(piece.end..piece.end, doubled));
@@ -34,7 +35,7 @@ impl Source<'_> {
                 let to = self.below(bytes.len() + 1);
                 drop(bytes.splice(to..to, moved));
             }
-            // A number where one may be: in four bytes or eight, the lowest first or last.
+            // Overwrite with an integer of 4 or 8 bytes, little-endian or big-endian.
             7 | 8 => {
                 let (number, width) = (self.number(), if self.flip() { 4 } else { 8 });
                 let mut number = number.to_le_bytes()[..width].to_vec();
@@ -47,8 +48,8 @@ impl Source<'_> {
         }
     }
 
-    /// Bytes that were not there, among them lengths of more than there ever is.
-    fn put_in(&mut self, bytes: &mut Vec<u8>, at: usize) {
+    /// Inserts random bytes or a huge length prefix.
+    fn insert_bytes(&mut self, bytes: &mut Vec<u8>, at: usize) {
         let put = match self.byte() % 4 {
             0 => vec![0xfd, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f],
             1 => vec![0xfc, 0xff, 0xff, 0xff, 0x03],
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_there_is_can_be_damaged() {
+    fn input_of_any_length_can_be_damaged() {
         let mut lengths = std::collections::BTreeSet::new();
         for len in [0, 1, 3, 60] {
             for n in 0..=u8::MAX {

@@ -1,4 +1,4 @@
-//! How much the randomised tests try.
+//! How many cases the randomised tests run.
 //!
 //! `cargo test` runs a sample, so that it ends within minutes. `cargo full` runs everything. CONTRIBUTING.md says who runs
 //! which command and when.

@@ -1,9 +1,9 @@
-//! What fuzz targets share. A target is a test beside a decoder: `cargo test` runs it for a moment with inputs that are drawn
-//! anew each time, `cargo bolero test` for as long as one likes, led by coverage (docs/fuzzing.md).
+//! Shared helpers for fuzz targets. A target is a test next to a decoder. `cargo test` runs it briefly with random
+//! inputs, and `cargo bolero test` runs it with coverage guidance for as long as you like (docs/development/fuzzing.md).
 //!
-//! Of bytes that are nothing but random no decoder sees more than its first check. So a target makes a value ([`Source::any`]),
-//! encodes it, damages that ([`Source::damage`]), and makes checksums good again where there are some; what it asserts is in
-//! [`Target`]. All of it follows from the input's bytes, so that whoever draws these draws everything.
+//! Purely random bytes fail a decoder's first check. A target therefore generates a valid value ([`Source::any`]),
+//! encodes it, corrupts the encoding ([`Source::damage`]) and recomputes any checksums. [`Target`] has the assertions.
+//! Every choice is derived from the input bytes, so the fuzzer controls all of them.
 
 mod any;
 mod damage;
@@ -13,10 +13,10 @@ mod run;
 mod source;
 mod target;
 
-pub use any::Unsuited;
+pub use any::InvalidValue;
 pub use bolero;
 pub use effort::{cases, is_full_run};
 pub use memory::peak_bytes;
-pub use run::{Seen, target_time};
+pub use run::{InputStats, target_time};
 pub use source::Source;
 pub use target::{Codec, Target};

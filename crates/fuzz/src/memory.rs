@@ -1,20 +1,20 @@
-//! How much memory a decoder asks for. A length in what it reads is anything at all: it must not be believed before there are as
-//! many bytes.
+//! A counting allocator that measures the peak memory of a decoder. It detects decoders that allocate for a length
+//! prefix before they check that the input has that many bytes.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 thread_local! {
-    /// Bytes that this thread holds, and the most that it held since it was last asked.
-    static HELD: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
+    /// Bytes that this thread has allocated: the current amount, and the peak since the last measurement began.
+    static ALLOCATED: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
 fn count(bytes: isize) {
-    // A thread that ends has none any more.
-    let _ = HELD.try_with(|held| {
-        let (now, most) = held.get();
+    // The thread-local may already be destroyed while a thread exits.
+    let _ = ALLOCATED.try_with(|held| {
+        let (now, peak) = held.get();
         let now = now.saturating_add(bytes);
-        held.set((now, most.max(now)));
+        held.set((now, peak.max(now)));
     });
 }
 
@@ -22,47 +22,47 @@ fn signed(bytes: usize) -> isize {
     isize::try_from(bytes).unwrap_or(isize::MAX)
 }
 
-/// The system's allocator, with a count by thread.
-struct Counting;
+/// Wraps the system allocator and counts the allocated bytes per thread.
+struct CountingAllocator;
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
-#[expect(unsafe_code, reason = "there is no other way to see what is allocated")]
-// SAFETY: everything is the system allocator's; the counter neither allocates nor unwinds.
-unsafe impl GlobalAlloc for Counting {
+#[expect(unsafe_code, reason = "only a global allocator can observe allocations")]
+// SAFETY: all calls are forwarded to the system allocator, and the counter neither allocates nor unwinds.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(signed(layout.size()));
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller upholds the contract of this method.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(signed(layout.size()));
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller upholds the contract of this method.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
         count(-signed(layout.size()));
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller upholds the contract of this method.
         unsafe { System.dealloc(at, layout) }
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(signed(size).saturating_sub(signed(layout.size())));
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller upholds the contract of this method.
         unsafe { System.realloc(at, layout, size) }
     }
 }
 
-/// What the work made, and how many bytes it held at most beyond what it found, on this thread.
+/// Runs `work` and returns its result and the peak number of additional bytes that it allocated on this thread.
 pub fn peak_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
-    let (before, _) = HELD.get();
-    HELD.set((before, before));
-    let made = work();
-    let (_, most) = HELD.get();
-    (made, usize::try_from(most.saturating_sub(before)).unwrap_or_default())
+    let (before, _) = ALLOCATED.get();
+    ALLOCATED.set((before, before));
+    let result = work();
+    let (_, peak) = ALLOCATED.get();
+    (result, usize::try_from(peak.saturating_sub(before)).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -70,13 +70,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_held_for_a_moment_counts_and_what_was_there_does_not() {
-        let there = vec![1_u8; 1 << 20];
+    fn peak_includes_temporary_but_not_earlier_allocations() {
+        let existing = vec![1_u8; 1 << 20];
         let (len, peak) = peak_bytes(|| {
             drop(std::hint::black_box(vec![0_u8; 5_000]));
             std::hint::black_box(vec![0_u8; 3_000]).len()
         });
-        assert_eq!((len, there.len()), (3_000, 1 << 20));
+        assert_eq!((len, existing.len()), (3_000, 1 << 20));
         assert!((5_000..8_000).contains(&peak), "{peak}");
     }
 }

@@ -1,4 +1,4 @@
-//! How a target runs.
+//! Runs a fuzz target, and checks that enough of its inputs were useful.
 
 use crate::effort::is_full_run;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,65 +11,65 @@ pub fn target_time() -> Duration {
     Duration::from_millis(if is_full_run() { 1_000 } else { 100 })
 }
 
-/// Runs a target: `run!(|source, seen| …)`, in a test. It says by [`Seen`] how deep its inputs came, and fails when hardly any
-/// did.
+/// Runs a fuzz target inside a test: `run!(|source, seen| …)`. The body reports the result of each input to
+/// [`InputStats`]. The test fails if too few inputs produced a valid value.
 #[macro_export]
 macro_rules! run {
     (|$source:ident, $seen:ident| $body:expr) => {{
-        let seen = $crate::Seen::default();
+        let seen = $crate::InputStats::default();
         {
             let $seen = &seen;
             $crate::bolero::check!().with_test_time($crate::target_time()).with_max_len(1_024).for_each(
                 |input: &[u8]| {
                     let $source = &mut $crate::Source::new(input);
-                    $seen.input();
+                    $seen.count_input();
                     $body
                 },
             );
         }
-        // A fuzzer never comes here.
-        #[allow(unreachable_code, reason = "a fuzzer's run has no end")]
-        seen.is_deep();
+        // Only `cargo test` gets here.
+        #[allow(unreachable_code, reason = "under a fuzzer the loop above never returns")]
+        seen.assert_effective();
     }};
 }
 
-/// What became of a target's inputs.
+/// Counts the inputs of a fuzz target by their result.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct InputStats {
     inputs: AtomicU64,
     valid: AtomicU64,
     refused: AtomicU64,
-    taken: AtomicU64,
+    accepted: AtomicU64,
 }
 
-fn add(to: &AtomicU64) {
+fn increment(to: &AtomicU64) {
     to.fetch_add(1, Ordering::Relaxed);
 }
 
-impl Seen {
-    /// One more came.
-    pub fn input(&self) {
-        add(&self.inputs);
+impl InputStats {
+    /// Counts an input.
+    pub fn count_input(&self) {
+        increment(&self.inputs);
     }
 
-    /// It made a value.
-    pub fn valid(&self) {
-        add(&self.valid);
+    /// Counts an input that produced a valid value.
+    pub fn count_valid(&self) {
+        increment(&self.valid);
     }
 
-    /// What was damaged was taken, or refused.
-    pub fn damaged(&self, taken: bool) {
-        add(if taken { &self.taken } else { &self.refused });
+    /// Counts a damaged encoding that the decoder accepted or refused.
+    pub fn count_damaged(&self, accepted: bool) {
+        increment(if accepted { &self.accepted } else { &self.refused });
     }
 
-    /// Asserts that a good part of the inputs made a value, and that of what was damaged something was refused.
-    pub fn is_deep(&self) {
+    /// Asserts that at least one input in eight produced a valid value, and that some damaged encoding was refused.
+    pub fn assert_effective(&self) {
         let [inputs, valid, refused] =
             [&self.inputs, &self.valid, &self.refused].map(|n| n.load(Ordering::Relaxed));
-        // One seed that is tried again, or a corpus without more, says nothing about shares.
+        // A replayed seed or a small corpus has too few inputs for meaningful ratios.
         if inputs >= 100 {
-            assert!(8 * valid >= inputs, "most inputs are no values: {self:?}");
-            assert!(refused > 0, "nothing was refused: {self:?}");
+            assert!(8 * valid >= inputs, "too few inputs produced a valid value: {self:?}");
+            assert!(refused > 0, "no damaged input was refused: {self:?}");
         }
     }
 }

@@ -1,14 +1,14 @@
-//! Where a target's choices come from.
+//! Turns the fuzzer's input bytes into numbers, strings and other choices.
 
-use crate::any::{Any, Unsuited};
+use crate::any::{Any, InvalidValue};
 use serde::de::DeserializeOwned;
 
-/// An input's bytes, which are taken one by one. At their end come zeros: every input is long enough.
+/// A source of choices that consumes the input byte by byte. After the end of the input it yields zeros.
 #[derive(Debug)]
 pub struct Source<'a>(&'a [u8]);
 
-/// Numbers at which something ends.
-const EDGES: [u64; 12] = [
+/// Boundary values of integer types and encodings.
+const BOUNDARY_VALUES: [u64; 12] = [
     1,
     2,
     127,
@@ -23,11 +23,11 @@ const EDGES: [u64; 12] = [
     u64::MAX,
 ];
 
-/// Texts that most names may be.
-const TEXTS: [&str; 8] = ["a", "orders", "x.y", "default", "s-1", "admin", "ann", "b_2"];
+/// Strings that are valid for most kinds of names.
+const VALID_NAMES: [&str; 8] = ["a", "orders", "x.y", "default", "s-1", "admin", "ann", "b_2"];
 
-/// Texts that mean something somewhere.
-const WORDS: [&str; 10] = [
+/// Strings that have a special meaning to some parser.
+const SPECIAL_STRINGS: [&str; 10] = [
     "",
     "#",
     "a.*",
@@ -41,71 +41,71 @@ const WORDS: [&str; 10] = [
 ];
 
 impl<'a> Source<'a> {
-    /// Of these bytes.
+    /// Creates a source that reads from `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
-    /// The next byte.
+    /// Returns the next byte.
     pub fn byte(&mut self) -> u8 {
         let Some((first, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
         *first
     }
 
-    /// Whether it is so: as often as not.
+    /// Returns true or false with equal probability.
     pub fn flip(&mut self) -> bool {
         self.byte() & 1 == 1
     }
 
-    /// One time out of so many.
+    /// Returns true with a probability of about 1 in `count`.
     pub fn one_in(&mut self, count: u8) -> bool {
-        self.byte() % count.max(1) == 1
+        count <= 1 || self.byte() % count == 1
     }
 
-    /// Less than that, and 0 for 0.
+    /// Returns a number less than `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         let drawn = usize::from(self.byte()) | usize::from(self.byte()) << 8;
         drawn.checked_rem(bound).unwrap_or(0)
     }
 
-    /// One of them, if there are any.
-    pub fn one<'t, T>(&mut self, of: &'t [T]) -> Option<&'t T> {
+    /// Chooses an element, or returns `None` if the slice is empty.
+    pub fn choose<'t, T>(&mut self, of: &'t [T]) -> Option<&'t T> {
         of.get(self.below(of.len()))
     }
 
-    /// A number: mostly a small one, or one at which something ends.
+    /// Returns a number, usually a small one or a boundary value.
     pub fn number(&mut self) -> u64 {
         match self.byte() % 8 {
             0..4 => u64::from(self.byte() % 16),
-            4 | 5 => self.one(&EDGES).copied().unwrap_or_default(),
+            4 | 5 => self.choose(&BOUNDARY_VALUES).copied().unwrap_or_default(),
             6 => u64::from(self.byte()) << (self.byte() % 64),
             _ => u64::from_le_bytes([(); 8].map(|()| self.byte())),
         }
     }
 
-    /// So many bytes, or fewer.
+    /// Returns up to `len_max` bytes.
     pub fn bytes(&mut self, len_max: usize) -> Vec<u8> {
         let len = self.below(len_max + 1);
         (0..len).map(|_| self.byte()).collect()
     }
 
-    /// A text: mostly one that a name may be.
+    /// Returns a string, usually a valid name.
     pub fn text(&mut self) -> String {
         match self.byte() % 32 {
             0 => String::from_utf8_lossy(&self.bytes(40)).into_owned(),
-            1 => self.one(&WORDS).copied().unwrap_or_default().to_owned(),
-            _ => self.one(&TEXTS).copied().unwrap_or_default().to_owned(),
+            1 => self.choose(&SPECIAL_STRINGS).copied().unwrap_or_default().to_owned(),
+            _ => self.choose(&VALID_NAMES).copied().unwrap_or_default().to_owned(),
         }
     }
 
-    /// An encoded protobuf message: fields are drawn one by one, and kept where it can be read with them.
-    pub fn fields(&mut self, can_be_read: impl Fn(&[u8]) -> bool) -> Vec<u8> {
+    /// Generates an encoded protobuf message field by field. A field is kept only if `can_be_read` accepts the result.
+    pub fn protobuf_message(&mut self, can_be_read: impl Fn(&[u8]) -> bool) -> Vec<u8> {
         let mut message = Vec::new();
         for _ in 0..self.below(12) {
             let before = message.len();
-            self.field(&mut message, 2);
+            self.protobuf_field(&mut message, 2);
             if !can_be_read(&message) {
                 message.truncate(before);
             }
@@ -113,7 +113,7 @@ impl<'a> Source<'a> {
         message
     }
 
-    fn field(&mut self, out: &mut Vec<u8>, depth: u8) {
+    fn protobuf_field(&mut self, out: &mut Vec<u8>, depth: u8) {
         let number = (1 + self.byte() % 15) << 3;
         if self.flip() {
             out.push(number);
@@ -123,7 +123,7 @@ impl<'a> Source<'a> {
             0 => self.bytes(20),
             1 if depth > 0 => {
                 let mut fields = Vec::new();
-                (0..self.below(4)).for_each(|_| self.field(&mut fields, depth - 1));
+                (0..self.below(4)).for_each(|_| self.protobuf_field(&mut fields, depth - 1));
                 fields
             }
             _ => self.text().into_bytes(),
@@ -133,28 +133,39 @@ impl<'a> Source<'a> {
         out.extend(content);
     }
 
-    /// A value of a type that can be read from somewhere: it is read from here, whatever it is made of.
+    /// Generates a value of any deserializable type.
     ///
     /// # Errors
-    /// When what was drawn does not suit it: a text that is no name of that kind.
-    pub fn any<T: DeserializeOwned>(&mut self) -> Result<T, Unsuited> {
-        T::deserialize(&mut Any { source: self, human: false })
+    /// If the type rejects the generated data, for example an invalid name.
+    pub fn any<T: DeserializeOwned>(&mut self) -> Result<T, InvalidValue> {
+        T::deserialize(&mut Any { source: self, human_readable: false })
     }
 
-    /// The same for formats that people read: addresses, say, are texts there.
+    /// Like [`Self::any`], but as a human-readable format, in which types such as addresses are strings.
     ///
     /// # Errors
     /// As [`Self::any`].
-    pub fn any_for_people<T: DeserializeOwned>(&mut self) -> Result<T, Unsuited> {
-        T::deserialize(&mut Any { source: self, human: true })
+    pub fn any_human_readable<T: DeserializeOwned>(&mut self) -> Result<T, InvalidValue> {
+        T::deserialize(&mut Any { source: self, human_readable: true })
     }
 }
 
-/// As protobuf writes numbers.
+/// Appends a protobuf varint.
 fn varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);
         number >>= 7;
     }
     out.push(number.to_le_bytes()[0]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_in_has_the_stated_probability() {
+        let hits = |count| (0..=u8::MAX).filter(|byte| Source::new(&[*byte]).one_in(count)).count();
+        assert_eq!([1, 2, 4].map(hits), [256, 128, 64]);
+    }
 }

@@ -1,11 +1,11 @@
-//! What must hold of a decoder.
+//! The properties that every decoder must have: values round-trip, and no input causes a panic or a large allocation.
 
 use crate::memory::peak_bytes;
-use crate::run::Seen;
+use crate::run::InputStats;
 use crate::source::Source;
 use std::fmt::Debug;
 
-/// How values of a type become bytes, and bytes values.
+/// The encoder and decoder of a type.
 pub struct Codec<T, E> {
     /// The encoder.
     pub encode: fn(&T) -> Vec<u8>,
@@ -13,43 +13,43 @@ pub struct Codec<T, E> {
     pub decode: fn(&[u8]) -> Result<T, E>,
 }
 
-/// A decoder, and what it may take.
+/// A codec under test, with a limit on the decoder's memory.
 pub struct Target<'c, T, E> {
     codec: &'c Codec<T, E>,
-    /// Makes a checksum good again.
+    /// Recomputes the checksum of a damaged encoding.
     seal: Option<fn(&mut Vec<u8>)>,
-    /// What the decoder may ask for, whatever it reads,
-    base: usize,
-    /// and for each byte of that.
-    each: usize,
+    /// Bytes that the decoder may allocate for any input.
+    base_bytes: usize,
+    /// Additional bytes that the decoder may allocate per input byte.
+    bytes_per_input_byte: usize,
 }
 
 impl<'c, T: PartialEq + Debug, E: Debug> Target<'c, T, E> {
-    /// With the bounds that suit most: it keeps what it reads, in values that are some times as large, and `serde` makes room for
-    /// up to 1 MiB of elements that a list says it has.
+    /// Creates a target with a memory limit that suits most decoders. Decoded values are several times larger than
+    /// their encoding, and `serde` preallocates up to 1 MiB for the declared length of a list.
     #[must_use]
     pub fn new(codec: &'c Codec<T, E>) -> Self {
-        Self { codec, seal: None, base: 4 << 20, each: 256 }
+        Self { codec, seal: None, base_bytes: 4 << 20, bytes_per_input_byte: 256 }
     }
 
-    /// Damage is also tried with a good checksum.
+    /// Also tests each damaged encoding after `seal` has recomputed its checksum.
     #[must_use]
-    pub fn sealed(self, seal: fn(&mut Vec<u8>)) -> Self {
+    pub fn with_checksum(self, seal: fn(&mut Vec<u8>)) -> Self {
         Self { seal: Some(seal), ..self }
     }
 
-    /// It may hold so many bytes, and for each byte that it reads so many more.
+    /// Limits the decoder's memory to `base_bytes` plus `bytes_per_input_byte` for each byte of input.
     #[must_use]
-    pub fn holds(self, base: usize, each: usize) -> Self {
-        Self { base, each, ..self }
+    pub fn with_memory_limit(self, base_bytes: usize, bytes_per_input_byte: usize) -> Self {
+        Self { base_bytes, bytes_per_input_byte, ..self }
     }
 
-    /// The value comes back from its bytes; what is damaged is refused, or taken for a value that comes back from its own.
-    pub fn check(&self, source: &mut Source<'_>, seen: &Seen, value: &T) {
-        seen.valid();
+    /// Asserts that `value` round-trips, then damages its encoding and calls [`Self::check_damaged`].
+    pub fn check(&self, source: &mut Source<'_>, seen: &InputStats, value: &T) {
+        seen.count_valid();
         let mut bytes = (self.codec.encode)(value);
-        let back = self.read(&bytes);
-        assert_eq!(back.as_ref().ok(), Some(value), "not what was encoded, but {back:?}");
+        let decoded = self.read(&bytes);
+        assert_eq!(decoded.as_ref().ok(), Some(value), "the value did not round-trip: {decoded:?}");
         source.damage(&mut bytes);
         self.check_damaged(seen, &bytes);
         if let Some(seal) = self.seal {
@@ -58,20 +58,20 @@ impl<'c, T: PartialEq + Debug, E: Debug> Target<'c, T, E> {
         }
     }
 
-    /// Any bytes at all.
-    pub fn check_damaged(&self, seen: &Seen, bytes: &[u8]) {
+    /// Asserts that the decoder either refuses `bytes` or returns a value that round-trips.
+    pub fn check_damaged(&self, seen: &InputStats, bytes: &[u8]) {
         let read = self.read(bytes);
-        seen.damaged(read.is_ok());
+        seen.count_damaged(read.is_ok());
         if let Ok(value) = read {
             let again = self.read(&(self.codec.encode)(&value));
-            assert_eq!(again.as_ref().ok(), Some(&value), "what was taken does not come back, but {again:?}");
+            assert_eq!(again.as_ref().ok(), Some(&value), "an accepted value did not round-trip: {again:?}");
         }
     }
 
     fn read(&self, bytes: &[u8]) -> Result<T, E> {
         let (read, peak) = peak_bytes(|| (self.codec.decode)(bytes));
-        let bound = self.base + self.each * bytes.len();
-        assert!(peak <= bound, "{peak} bytes were held for {} that were read: {bytes:02x?}", bytes.len());
+        let bound = self.base_bytes + self.bytes_per_input_byte * bytes.len();
+        assert!(peak <= bound, "allocated {peak} bytes for an input of {} bytes: {bytes:02x?}", bytes.len());
         read
     }
 }

@@ -1,5 +1,5 @@
-//! What applying an entry costs: a thousand messages published, granted and acked, with few subscriptions and many,
-//! with nothing waiting and with a million messages in the way.
+//! Benchmarks of applying a log entry that publishes, grants or acks 1,000 messages: with few and many subscriptions,
+//! and with backlogs of up to a million messages.
 
 mod support;
 
@@ -7,63 +7,63 @@ use criterion::measurement::WallTime;
 use criterion::{BatchSize, BenchmarkGroup, BenchmarkId, Criterion, Throughput};
 use quorate_types::TopicName;
 use std::cell::{LazyCell, RefCell};
-use support::{Ack, World, publish_each, publishes};
+use support::{Ack, BenchShard, publish_each, publishes};
 
-/// Messages of one entry.
+/// Messages per log entry.
 const MESSAGES: u32 = 1_000;
 const BODY: &[u8] = &[b'x'; 256];
-/// More than an entry holds: whatever is published is granted at once.
+/// Larger than an entry, so that every published message is granted immediately.
 const CREDIT: u32 = 10 * MESSAGES;
 
-/// A shard to which the same kind of entry is applied over and over.
-struct Scene {
-    world: World,
-    /// Messages go to these in turn.
+/// A shard to which the same kind of entry is applied repeatedly.
+struct Fixture {
+    world: BenchShard,
+    /// Messages are published to these topics in rotation.
     topics: Vec<TopicName>,
-    /// Those of an entry are one operation.
-    together: bool,
+    /// Whether all messages of an entry are published in one operation.
+    single_operation: bool,
 }
 
-impl Scene {
-    /// One topic, and subscriptions that get all of it, each with a consumer that has credit to spare.
+impl Fixture {
+    /// One topic whose messages go to all subscriptions, each of which has a consumer with ample credit.
     fn fanned_out(subscriptions: usize) -> Self {
-        let mut world = World::new();
+        let mut world = BenchShard::new();
         let topic = world.topic("t");
         for number in 0..subscriptions {
             let subscription = world.subscription(number);
             world.bind(&topic, &subscription, "#");
             world.attach(&subscription, CREDIT);
         }
-        Self { world, topics: vec![topic], together: false }
+        Self { world, topics: vec![topic], single_operation: false }
     }
 
     /// As many topics as messages, without subscriptions.
-    fn in_turn(together: bool) -> Self {
-        let mut world = World::new();
+    fn many_topics(single_operation: bool) -> Self {
+        let mut world = BenchShard::new();
         let topics = (0..MESSAGES).map(|number| world.topic(&format!("topic.{number}"))).collect();
-        Self { world, topics, together }
+        Self { world, topics, single_operation }
     }
 
-    /// One subscription with so many messages ready, whose consumer holds as many more as an entry publishes: it is
-    /// granted what it acks, from the front, and the backlog stays as long as it is. From one topic the backlog is one
-    /// run; from two in turn, each message is a run of its own.
-    fn lagging(topics: usize, backlog: u32) -> Self {
-        let mut world = World::new();
+    /// One subscription with `backlog` ready messages, whose consumer holds one entry's worth. The consumer is granted
+    /// as many messages as it acks, so the backlog stays constant. With one topic the backlog is one run; with two
+    /// alternating topics, each message is a separate run.
+    fn with_backlog(topics: usize, backlog: u32) -> Self {
+        let mut world = BenchShard::new();
         let subscription = world.subscription(0);
         let topics: Vec<TopicName> = (0..topics).map(|number| world.topic(&format!("t{number}"))).collect();
         for topic in &topics {
             world.bind(topic, &subscription, "#");
         }
-        let mut scene = Self { world, topics, together: false };
+        let mut fixture = Self { world, topics, single_operation: false };
         for _ in 0..backlog / MESSAGES + 1 {
-            scene.publish();
+            fixture.publish();
         }
-        scene.world.attach(&subscription, MESSAGES);
-        scene
+        fixture.world.attach(&subscription, MESSAGES);
+        fixture
     }
 
     fn next_publish(&mut self) -> quorate_machine::Batch {
-        let (ops, fragments) = if self.together {
+        let (ops, fragments) = if self.single_operation {
             publish_each(&self.topics, BODY)
         } else {
             publishes(&self.topics, MESSAGES as usize, BODY)
@@ -74,95 +74,95 @@ impl Scene {
     fn publish(&mut self) {
         let batch = self.next_publish();
         self.world.apply(&batch);
-        self.world.look();
+        self.world.collect_output();
     }
 }
 
-type Lazy<'a> = LazyCell<RefCell<Scene>, Box<dyn FnOnce() -> RefCell<Scene> + 'a>>;
+type Lazy<'a> = LazyCell<RefCell<Fixture>, Box<dyn FnOnce() -> RefCell<Fixture> + 'a>>;
 
-/// Not built when the command line leaves its benches out, and on nobody's clock.
-fn lazily<'a>(build: impl FnOnce() -> Scene + 'a) -> Lazy<'a> {
+/// Builds the fixture on first use: outside the measurement, and only if the command line selects its benchmarks.
+fn lazily<'a>(build: impl FnOnce() -> Fixture + 'a) -> Lazy<'a> {
     LazyCell::new(Box::new(|| RefCell::new(build())))
 }
 
-fn bench_publish(group: &mut BenchmarkGroup<'_, WallTime>, id: BenchmarkId, scene: &Lazy<'_>) {
+fn bench_publish(group: &mut BenchmarkGroup<'_, WallTime>, id: BenchmarkId, fixture: &Lazy<'_>) {
     group.throughput(Throughput::Elements(u64::from(MESSAGES)));
     group.bench_function(id, |bencher| {
-        LazyCell::force(scene);
+        LazyCell::force(fixture);
         let next = || {
-            let mut scene = scene.borrow_mut();
-            scene.world.settle();
-            scene.next_publish()
+            let mut fixture = fixture.borrow_mut();
+            fixture.world.settle();
+            fixture.next_publish()
         };
-        let apply = |batch: &mut _| scene.borrow_mut().world.apply(batch);
+        let apply = |batch: &mut _| fixture.borrow_mut().world.apply(batch);
         bencher.iter_batched_ref(next, apply, BatchSize::PerIteration);
-        scene.borrow_mut().world.look();
+        fixture.borrow_mut().world.collect_output();
     });
 }
 
 fn bench_ack(
     group: &mut BenchmarkGroup<'_, WallTime>,
     id: BenchmarkId,
-    scene: &Lazy<'_>,
+    fixture: &Lazy<'_>,
     how: Ack,
     copies: u64,
 ) {
     group.throughput(Throughput::Elements(u64::from(MESSAGES) * copies));
     group.bench_function(id, |bencher| {
-        LazyCell::force(scene);
+        LazyCell::force(fixture);
         let next = || {
-            let mut scene = scene.borrow_mut();
-            scene.world.look();
-            scene.publish();
-            scene.world.ack(how)
+            let mut fixture = fixture.borrow_mut();
+            fixture.world.collect_output();
+            fixture.publish();
+            fixture.world.ack(how)
         };
-        let apply = |batch: &mut _| scene.borrow_mut().world.apply(batch);
+        let apply = |batch: &mut _| fixture.borrow_mut().world.apply(batch);
         bencher.iter_batched_ref(next, apply, BatchSize::PerIteration);
-        scene.borrow_mut().world.look();
+        fixture.borrow_mut().world.collect_output();
     });
 }
 
-/// By the number of subscriptions. Elements are messages published.
+/// Publishing, by number of subscriptions. Throughput counts published messages.
 fn publishing(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("apply");
     for subscriptions in [0, 1, 5, 50] {
-        let scene = lazily(|| Scene::fanned_out(subscriptions));
-        bench_publish(&mut group, BenchmarkId::new("publish", subscriptions), &scene);
+        let fixture = lazily(|| Fixture::fanned_out(subscriptions));
+        bench_publish(&mut group, BenchmarkId::new("publish", subscriptions), &fixture);
     }
     group.finish();
 }
 
-/// To a thousand topics in turn: as one operation, and as one for each.
-fn publishing_in_turn(criterion: &mut Criterion) {
+/// Publishing to 1,000 topics: in one operation, and in one operation per topic.
+fn publishing_to_many_topics(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("apply");
-    for (together, shape) in [(true, "together"), (false, "apart")] {
-        let scene = lazily(|| Scene::in_turn(together));
-        bench_publish(&mut group, BenchmarkId::new("publish to 1,000 topics", shape), &scene);
+    for (single_operation, shape) in [(true, "together"), (false, "apart")] {
+        let fixture = lazily(|| Fixture::many_topics(single_operation));
+        bench_publish(&mut group, BenchmarkId::new("publish to 1,000 topics", shape), &fixture);
     }
     group.finish();
 }
 
-/// By the number of subscriptions. Elements are messages acked, each once by every subscription.
+/// Acking, by number of subscriptions. Throughput counts each message once per subscription.
 fn acking(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("apply");
     for (how, name) in [(Ack::Ranges, "ack in ranges"), (Ack::Each, "ack one by one")] {
         for subscriptions in [1, 5, 50] {
-            let scene = lazily(|| Scene::fanned_out(subscriptions));
-            bench_ack(&mut group, BenchmarkId::new(name, subscriptions), &scene, how, subscriptions as u64);
+            let fixture = lazily(|| Fixture::fanned_out(subscriptions));
+            bench_ack(&mut group, BenchmarkId::new(name, subscriptions), &fixture, how, subscriptions as u64);
         }
     }
     group.finish();
 }
 
-/// What waits must not be felt: for each shape, both lengths of backlog are to cost the same.
+/// The size of the backlog should not affect the cost: for each shape, both sizes should take the same time.
 fn backlog(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("backlog");
     for (topics, shape) in [(1, "one run"), (2, "runs of one")] {
         for backlog in [1_000, 1_000_000] {
-            let scene = lazily(|| Scene::lagging(topics, backlog));
+            let fixture = lazily(|| Fixture::with_backlog(topics, backlog));
             let id = |what| BenchmarkId::new(format!("{what} {shape}"), backlog);
-            bench_publish(&mut group, id("publish behind"), &scene);
-            bench_ack(&mut group, id("ack before"), &scene, Ack::Ranges, 1);
+            bench_publish(&mut group, id("publish behind"), &fixture);
+            bench_ack(&mut group, id("ack before"), &fixture, Ack::Ranges, 1);
         }
     }
     group.finish();
@@ -171,7 +171,7 @@ fn backlog(criterion: &mut Criterion) {
 fn main() {
     let mut criterion = support::criterion();
     publishing(&mut criterion);
-    publishing_in_turn(&mut criterion);
+    publishing_to_many_topics(&mut criterion);
     acking(&mut criterion);
     backlog(&mut criterion);
     criterion.final_summary();

@@ -1,5 +1,5 @@
-//! What the bytes of an entry cost: the block of payloads, and the operations in front of it. Their checksum is made by
-//! the log, whose benches include it.
+//! Benchmarks of encoding and decoding a log entry: its operations and its block of payloads. The log computes the
+//! checksum, so the log's benchmarks cover that.
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 mod support;
@@ -10,18 +10,18 @@ use quorate_machine::block::{self, bodies};
 use quorate_machine::entry;
 use quorate_types::{Millis, Rope, TopicName};
 use std::hint::black_box;
-use support::{World, publishes};
+use support::{BenchShard, publishes};
 
-/// Messages of one block.
+/// Messages per block.
 const MESSAGES: u32 = 1_000;
-/// Bytes of a message: a usual one, and one so small that what is around it counts.
+/// Message sizes: a typical one, and one small enough that per-message overhead matters.
 const BODY_BYTES: [usize; 2] = [256, 16];
 
 fn fragment(body: &[u8], count: u32) -> Bytes {
     block::fragment(&vec![body; count as usize])
 }
 
-/// The block of an entry, by bytes of a message: as one publish of all messages, and as one publish of each.
+/// Encodes and decodes a block, by message size: as one publish of all messages, and as one publish per message.
 fn block(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("block");
     group.throughput(Throughput::Elements(u64::from(MESSAGES)));
@@ -44,15 +44,15 @@ fn block(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The whole entry of a thousand publishes of one message, by its bytes: what the leader encodes, and every replica
-/// decodes.
-fn whole(criterion: &mut Criterion) {
+/// Encodes (as the leader does) and decodes (as every replica does) an entry of 1,000 single-message publishes, by
+/// message size.
+fn whole_entry(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("entry");
     group.throughput(Throughput::Elements(u64::from(MESSAGES)));
     let topics = [TopicName::parse("orders").unwrap()];
     for bytes in BODY_BYTES {
         let (ops, fragments) = publishes(&topics, MESSAGES as usize, &vec![b'x'; bytes]);
-        let ops = World::new().batch(ops, &[]).ops;
+        let ops = BenchShard::new().batch(ops, &[]).ops;
         let fragments: Vec<Rope> = fragments.into_iter().map(Rope::from).collect();
         let encode = || entry::encode_parts(Millis::new(1), black_box(&ops), black_box(&fragments));
         group.bench_function(BenchmarkId::new("encode", bytes), |bencher| bencher.iter(encode));
@@ -67,6 +67,6 @@ fn whole(criterion: &mut Criterion) {
 fn main() {
     let mut criterion = support::criterion();
     block(&mut criterion);
-    whole(&mut criterion);
+    whole_entry(&mut criterion);
     criterion.final_summary();
 }

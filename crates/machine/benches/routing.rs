@@ -1,4 +1,4 @@
-//! What finding the subscriptions of a message costs, by the number and the kind of bindings.
+//! Benchmarks of routing messages to subscriptions, by the number and kind of bindings.
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 mod support;
@@ -7,16 +7,16 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 use quorate_types::{Filter, Subject, TopicName};
 use std::cell::{LazyCell, RefCell};
 use std::hint::black_box;
-use support::{World, publish};
+use support::{BenchShard, publish};
 
-/// Messages of one entry, each with a subject of its own, so that the entry itself does not count.
+/// Messages per log entry, each with its own subject. Enough to make the fixed cost of an entry negligible.
 const SUBJECTS: usize = 100;
 const BODY: &[u8] = b"0123456789abcdef";
-/// Bindings of one subscription: with more of them there are more subscriptions.
+/// Bindings per subscription. Larger benchmarks add subscriptions.
 const BINDINGS: usize = 100;
 const CREDIT: u32 = 10_000;
 
-/// What the `number`-th binding selects.
+/// Returns the filter of the binding with the given number.
 type Pattern = fn(usize) -> String;
 
 const PATTERNS: [(&str, Pattern); 3] = [
@@ -25,13 +25,13 @@ const PATTERNS: [(&str, Pattern); 3] = [
     ("hash", |number| format!("site.{number}.#")),
 ];
 
-/// A message that the `number`-th binding selects, and no other.
+/// A subject that matches only the binding with this number.
 fn subject(number: usize) -> Subject {
     Subject::parse(&format!("site.{number}.sensor.temperature")).unwrap()
 }
 
-fn world(bindings: usize, pattern: Pattern) -> World {
-    let mut world = World::new();
+fn world(bindings: usize, pattern: Pattern) -> BenchShard {
+    let mut world = BenchShard::new();
     let topic = world.topic("t");
     for first in (0..bindings).step_by(BINDINGS) {
         let subscription = world.subscription(first);
@@ -43,7 +43,7 @@ fn world(bindings: usize, pattern: Pattern) -> World {
     world
 }
 
-/// By the number of bindings. Elements are messages, each of which one binding selects.
+/// Routing, by number of bindings. Throughput counts messages, each of which matches one binding.
 fn bindings(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("routing");
     group.throughput(Throughput::Elements(SUBJECTS as u64));
@@ -62,14 +62,14 @@ fn bindings(criterion: &mut Criterion) {
                 };
                 let apply = |batch: &mut _| world.borrow_mut().apply(batch);
                 bencher.iter_batched_ref(next, apply, BatchSize::PerIteration);
-                world.borrow_mut().look();
+                world.borrow_mut().collect_output();
             });
         }
     }
     group.finish();
 }
 
-/// One message, which one binding selects, by the number of the others.
+/// Routes one message that matches one binding, by total number of bindings.
 fn one_match(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("one_match");
     let topic = TopicName::parse("t").unwrap();
@@ -86,14 +86,14 @@ fn one_match(criterion: &mut Criterion) {
                 };
                 let apply = |batch: &mut _| world.borrow_mut().apply(batch);
                 bencher.iter_batched_ref(next, apply, BatchSize::PerIteration);
-                world.borrow_mut().look();
+                world.borrow_mut().collect_output();
             });
         }
     }
     group.finish();
 }
 
-/// One filter against one subject that it selects, and one that it does not.
+/// Compares one filter with a matching and a non-matching subject.
 fn filters(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("filter");
     let subjects = [subject(1), subject(2)];

@@ -1,10 +1,11 @@
-//! The block of an entry: a concatenation of fragments, one per publish, each of which describes itself.
+//! The block of a log entry, which holds the payloads. A block is a concatenation of self-describing *fragments*, one
+//! per publish.
 //!
 //! ```text
-//! fragment = [bytes u32: of the whole fragment][count u32][count × end u32: of each body, from the first body's start][bodies]
+//! fragment = [total length u32][count u32][count × end u32, relative to the start of the first body][bodies]
 //! ```
-//! All numbers are little-endian. Bodies are opaque. A fragment is encoded where the publisher is attached and
-//! never again: the leader only concatenates.
+//! All numbers are little-endian. A *body* is one encoded message, and is opaque here. A fragment is encoded once, on
+//! the publisher's node; the leader only concatenates fragments.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::Parts;
@@ -13,33 +14,33 @@ use thiserror::Error;
 
 const HEADER_BYTES: usize = 8;
 const END_BYTES: usize = 4;
-/// How a lost block begins. No fragment begins with zeros.
-pub(crate) const LOST: &[u8] = &[0; HEADER_BYTES];
+/// The prefix that marks a block as lost. No valid fragment begins with a zeroed header.
+pub(crate) const LOST_PREFIX: &[u8] = &[0; HEADER_BYTES];
 
-/// A block that is not what [`append_fragment`] writes, or a place that is not in it.
+/// A block is malformed, or does not contain the requested messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BlockError {
-    /// The bytes end before the fragment does, or its numbers contradict each other.
+    /// A fragment is truncated, or its lengths are inconsistent.
     #[error("the fragment at byte {at} of the block is malformed")]
     Malformed {
-        /// Where it begins.
+        /// The byte position of the fragment in the block.
         at: usize,
     },
-    /// Fewer messages follow than were asked for.
-    #[error("the block has {missing} messages fewer than asked for")]
+    /// The block contains fewer messages than were requested.
+    #[error("the block is missing {missing} of the requested messages")]
     Missing {
-        /// How many.
+        /// Number of missing messages.
         missing: u32,
     },
 }
 
-/// Whether the recovery of a cluster has given up the messages of this block. The state still refers to them.
+/// Whether the messages of this block were declared lost during a cluster recovery. The state still refers to them.
 #[must_use]
 pub fn is_lost(block: &[u8]) -> bool {
-    block.starts_with(LOST)
+    block.starts_with(LOST_PREFIX)
 }
 
-/// The messages of one publish, encoded.
+/// Encodes the messages of one publish as a fragment.
 #[must_use]
 pub fn fragment(bodies: &[impl AsRef<[u8]>]) -> Bytes {
     let mut fragment = BytesMut::new();
@@ -47,24 +48,25 @@ pub fn fragment(bodies: &[impl AsRef<[u8]>]) -> Bytes {
     fragment.freeze()
 }
 
-/// Adds the fragment of one more publish; each message is copied once when there is room. Beyond 4 GiB in all it is refused by
-/// its readers; callers bound it long before.
+/// Appends the fragment of one publish to a block. Each message is copied only once if `block` has enough capacity.
+///
+/// Readers refuse a fragment that is larger than 4 GiB. Callers enforce a much lower limit.
 pub fn append_fragment(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>]) {
     let bytes = bodies.iter().map(|body| body.as_ref().len()).sum();
     block.reserve(fragment_bytes(bodies.len(), bytes));
-    append_head(block, bodies, bytes);
+    append_header(block, bodies, bytes);
     bodies.iter().for_each(|body| block.put_slice(body.as_ref()));
 }
 
-/// As [`append_fragment`], but large messages stay where they lie in memory.
+/// Like [`append_fragment`], but large messages are referenced instead of copied.
 pub fn append_fragment_in_parts(block: &mut Parts, bodies: &[Bytes]) {
-    block.small().reserve(fragment_bytes(bodies.len(), 0));
-    append_head(block.small(), bodies, bodies.iter().map(Bytes::len).sum());
+    block.inline().reserve(fragment_bytes(bodies.len(), 0));
+    append_header(block.inline(), bodies, bodies.iter().map(Bytes::len).sum());
     bodies.iter().for_each(|body| block.put(body));
 }
 
-/// What comes before the bodies, which have so many bytes.
-fn append_head(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>], bytes: usize) {
+/// Appends the header and the table of end positions. `bytes` is the total size of the bodies.
+fn append_header(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>], bytes: usize) {
     let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     block.put_u32_le(number(fragment_bytes(bodies.len(), bytes)));
     block.put_u32_le(number(bodies.len()));
@@ -75,22 +77,22 @@ fn append_head(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>], bytes: usize) 
     }
 }
 
-/// Length of the fragment of `count` bodies of `bytes` bytes together.
+/// The length of a fragment with `count` bodies whose total size is `bytes`.
 #[must_use]
 pub fn fragment_bytes(count: usize, bytes: usize) -> usize {
     HEADER_BYTES + END_BYTES * count + bytes
 }
 
-/// `count` bodies from the `slot`-th one on, counted from the fragment that begins at byte `fragment`; fragments
-/// that follow it are walked into. The bodies share the block's memory.
+/// Returns `count` bodies, after skipping `slot` bodies from the fragment at byte position `fragment`. Continues into
+/// the following fragments if necessary. The bodies share the block's memory.
 ///
 /// # Errors
-/// [`BlockError`] when the block is malformed or has fewer.
+/// [`BlockError`] if the block is malformed or has too few bodies.
 pub fn bodies(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Vec<Bytes>, BlockError> {
     let (mut at, mut skip, mut left) = (fragment as usize, slot as usize, count as usize);
     let mut found = Vec::new();
     while left > 0 && at < block.len() {
-        let view = View::at(block, at)?;
+        let view = FragmentView::at(block, at)?;
         if skip >= view.count {
             skip -= view.count;
         } else {
@@ -111,7 +113,8 @@ pub fn bodies(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Vec
     }
 }
 
-/// Where the fragments lie in which the `count` bodies behind the first `slot` are, from the one that begins at byte `fragment` on.
+/// The byte range of the complete fragments that hold the first `slot + count` bodies, starting with the fragment at
+/// byte position `fragment`.
 ///
 /// # Errors
 /// [`BlockError`] as for [`bodies`].
@@ -119,7 +122,7 @@ pub fn span(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Range
     let begin = fragment as usize;
     let (mut at, mut left) = (begin, slot as usize + count as usize);
     while left > 0 && at < block.len() {
-        let view = View::at(block, at)?;
+        let view = FragmentView::at(block, at)?;
         left = left.saturating_sub(view.count);
         at = view.end;
     }
@@ -129,22 +132,22 @@ pub fn span(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Range
     }
 }
 
-/// One fragment in place.
-struct View<'a> {
+/// A fragment within a block. All positions are relative to the start of the block.
+struct FragmentView<'a> {
     bytes: &'a [u8],
-    /// Of the table of ends.
+    /// Position of the table of end positions.
     table: usize,
-    /// Of the first body.
+    /// Position of the first body.
     start: usize,
     end: usize,
     count: usize,
 }
 
-impl<'a> View<'a> {
+impl<'a> FragmentView<'a> {
     fn at(block: &'a [u8], at: usize) -> Result<Self, BlockError> {
         let malformed = BlockError::Malformed { at };
-        let bytes = number(block, at).ok_or(malformed)?;
-        let count = number(block, at + END_BYTES).ok_or(malformed)?;
+        let bytes = read_u32(block, at).ok_or(malformed)?;
+        let count = read_u32(block, at + END_BYTES).ok_or(malformed)?;
         let table = at + HEADER_BYTES;
         let start = count.checked_mul(END_BYTES).and_then(|t| table.checked_add(t)).ok_or(malformed)?;
         let end = at.checked_add(bytes).ok_or(malformed)?;
@@ -155,14 +158,14 @@ impl<'a> View<'a> {
     }
 
     fn body(&self, i: usize) -> Option<(usize, usize)> {
-        let from = if i == 0 { 0 } else { number(self.bytes, self.table + END_BYTES * (i - 1))? };
-        let to = number(self.bytes, self.table + END_BYTES * i)?;
+        let from = if i == 0 { 0 } else { read_u32(self.bytes, self.table + END_BYTES * (i - 1))? };
+        let to = read_u32(self.bytes, self.table + END_BYTES * i)?;
         let (from, to) = (self.start + from, self.start + to);
         (from <= to && to <= self.end).then_some((from, to))
     }
 }
 
-fn number(bytes: &[u8], at: usize) -> Option<usize> {
+fn read_u32(bytes: &[u8], at: usize) -> Option<usize> {
     let four = bytes.get(at..at.checked_add(END_BYTES)?)?;
     let four: [u8; END_BYTES] = four.try_into().ok()?;
     usize::try_from(u32::from_le_bytes(four)).ok()
@@ -185,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_has_whole_fragments_and_no_more_than_are_needed() {
+    fn span_covers_exactly_the_needed_fragments() {
         let parts: Vec<Bytes> = [3, 1, 2].map(|count| fragment(&vec![b"x"; count])).into_iter().collect();
         let block: Bytes = parts.concat().into();
         let ends: Vec<usize> = (1..=3).map(|n| parts[..n].iter().map(Bytes::len).sum()).collect();
@@ -198,26 +201,26 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_refused_and_never_a_panic(bytes: Vec<u8>, at: u32, slot: u32, count in 0u32..100) {
+        fn arbitrary_bytes_do_not_cause_a_panic(bytes: Vec<u8>, at: u32, slot: u32, count in 0u32..100) {
             let bytes: Bytes = bytes.into();
             let _ = bodies(&bytes, at % 64, slot, count);
             let _ = span(&bytes, at % 64, slot, count);
         }
 
         #[test]
-        fn a_fragment_in_parts_is_the_same_fragment(sizes in proptest::collection::vec(0usize..30, 0..9)) {
+        fn fragment_in_parts_equals_contiguous_fragment(sizes in proptest::collection::vec(0usize..30, 0..9)) {
             let bodies: Vec<Bytes> = sizes.iter().map(|size| vec![7; *size].into()).collect();
-            let mut parts = Parts::apart_from(20);
-            let mut whole = BytesMut::new();
+            let mut parts = Parts::with_share_threshold(20);
+            let mut contiguous = BytesMut::new();
             for bodies in [&bodies[..], &bodies[sizes.len() / 2..]] {
                 append_fragment_in_parts(&mut parts, bodies);
-                append_fragment(&mut whole, bodies);
+                append_fragment(&mut contiguous, bodies);
             }
-            prop_assert_eq!(parts.concat(), whole);
+            prop_assert_eq!(parts.concat(), contiguous);
         }
 
         #[test]
-        fn what_is_built_is_read(parts: Vec<Vec<u8>>, slot in 0usize..8) {
+        fn bodies_survive_the_round_trip(parts: Vec<Vec<u8>>, slot in 0usize..8) {
             let slot = slot.min(parts.len());
             let count = u32::try_from(parts.len() - slot).unwrap();
             let read = bodies(&fragment(&parts), 0, u32::try_from(slot).unwrap(), count).unwrap();

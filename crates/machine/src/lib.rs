@@ -1,80 +1,71 @@
-//! The replicated state of one group, as a pure function of its log.
+//! The replicated state machine of one Raft group: its state is a pure function of the group's log.
 //!
-//! [`Machine::apply`] takes a committed [`Batch`] and says what each proposer is answered and what follows for
-//! nodes. It reads no clock, no randomness, no environment and no disk: the same entries give the same bytes on
-//! every node (DESIGN §2.6). What it knows is kept as rows: [`Machine::take_changes`] gives those that changed,
-//! [`Machine::image`] all of them, [`Machine::load`] takes them back.
+//! [`Machine::apply`] takes a committed [`Batch`] of operations and returns a reply for each operation, and the effects
+//! that nodes must carry out. It uses no clock, randomness, environment or disk, so the same log entries produce the
+//! same bytes on every node. Its only time is *log time*: the highest timestamp of the batches applied so far.
 //!
-//! A [`Shard`] holds topics and subscriptions, the [`System`] nodes, namespaces and placement. Sessions, time
-//! and the chain of hashes are common to both.
+//! The state is persisted as *rows* (key-value records). [`Machine::take_changes`] returns the rows that changed,
+//! [`Machine::image`] returns all rows, and [`Machine::load`] rebuilds the state from them.
+//!
+//! A group is either a [`Shard`], which holds topics and subscriptions, or the [`System`] group (group 0), which holds
+//! nodes, namespaces and replica placement. Both kinds have sessions, log time and a hash chain.
 
-mod access;
-mod agenda;
-mod answers;
-mod applied;
-mod backlog;
-mod backoff;
 mod backup;
-mod batch;
 pub mod block;
-mod chain;
-mod changes;
 mod codec;
 mod commands;
 mod config;
-mod ended;
 #[cfg(test)]
 mod fuzz;
-mod history;
-mod ledger;
+#[cfg(test)]
+mod golden_encodings;
 mod machine;
+mod message;
 mod op;
-mod options;
-mod producers;
-mod provenance;
-mod publishes;
-mod quota;
+mod op_error;
 mod rows;
 mod sessions;
-mod settings;
-mod settlement;
-#[cfg(test)]
-mod shapes;
 mod shard;
 mod system;
+mod timer_queue;
 
-pub use access::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
-pub use applied::{Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, Reply, SettleResult};
-pub use backlog::{BacklogLimit, WhenFull};
-pub use backoff::Backoff;
 pub use backup::{
-    ContentHash, CopiedEntry, CopiedRow, CopyHead, CutEntry, NamespaceRestore, Restore, RestoreStep,
-    RestoreToken, ShardCopy, SourceEntry,
+    ContentHash, EncodedRow, ExtractedEntry, NamespaceRestore, Restore, RestoreEntry, RestoreStep,
+    RestoreToken, ShardBackup, ShardHeader, SourceEntry,
 };
-pub use batch::{Batch, Envelope, Origin};
 pub use codec::entry;
-pub use commands::TooOld;
+pub use commands::UnsupportedVersion;
+pub use config::backlog::{BacklogLimit, WhenFull};
+pub use config::backoff::Backoff;
+pub use config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
 pub use config::{DeadLetterLimits, SubscriptionConfig, SubscriptionKind, TopicConfig};
-pub use ended::{Ended, Outcome};
-pub use history::History;
-pub use ledger::Ledger;
 pub use machine::{Machine, NodeSession};
+pub use message::counters::MessageCounters;
+pub use message::finished::{FinishedRun, Outcome};
+pub use message::history::History;
+pub use message::options::{KeyHash, MessageOptions};
+pub use message::provenance::{Death, DeathReason, Provenance};
+pub use op::applied::{
+    Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, RenderedReply, Reply, SettleResult,
+};
+pub use op::batch::{Batch, Envelope, Origin};
+pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
+pub use op::settlement::{Settlement, Verdict};
 pub use op::{
-    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerToken, DeadLetterRange, GatheredBlock,
-    GatheredPart, KeptRun, Match, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RunPlace, RunRef,
-    SeekTo, Start,
+    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerToken, DeadLetterRange, Match,
+    MergeSource, MergedBlock, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun,
+    RunLocation, RunRef, SeekTo, Start,
 };
-pub use options::{KeyHash, MessageOptions};
-pub use producers::ProducerView;
-pub use provenance::{Death, DeathReason, Provenance};
-pub use publishes::{Malformed, PublishView, Publishes, PublishesBuilder, RunView, Runs};
-pub use quota::{Quota, QuotaOf};
+pub use op_error::{
+    Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, WrongShard,
+};
 pub use rows::{LoadError, entry_of_block};
-pub use settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
-pub use settlement::{Settlement, Verdict};
+pub use sessions::producers::ProducerView;
 pub use shard::{
-    BindingView, BlockSlice, CatchUpView, ConsumerView, DeadLettersView, LooseBlock, MarkView, Peek,
-    PeekStates, Peeked, PeekedState, Scan, ScatteredBlocks, Shard, ShardFigures, SparseSearch,
-    SubscriptionFigures, SubscriptionView, TopicBindingView, TopicFigures, TopicView, TraceRoute, Violation,
+    BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView,
+    PeekPage, PeekStates, PeekedRun, PeekedState, Scan, Shard, ShardStats, SmallBlocks, SparseSearch,
+    SubscriptionStats, SubscriptionView, TopicBindingView, TopicStats, TopicView, TraceRoute, Violation,
 };
+pub use system::quota::{Quota, QuotaTarget};
+pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
 pub use system::{Drain, Move, NamespaceView, NodePlace, Placement, System};

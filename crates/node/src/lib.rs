@@ -1,7 +1,8 @@
 //! One node of a cluster, as a library: [`Node::start`] wires storage, consensus and services together.
 //!
-//! Everything outside the process (disk, network, clocks, randomness) is passed in as [`Environment`]: production and the simulator
-//! differ in these values and in nothing else. ARCHITECTURE.md says what each module holds and which of them may use which.
+//! Everything outside the process (disk, network, clocks, randomness) is passed in as an [`Environment`], which is the
+//! only difference between production and the simulator. ARCHITECTURE.md describes the modules and their allowed
+//! dependencies.
 
 mod auth;
 mod cluster;

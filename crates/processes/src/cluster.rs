@@ -1,54 +1,54 @@
-//! All nodes of a cluster on this machine.
+//! A local cluster: one `quorate serve` process per node, all on this host.
 
 use crate::node::{NodeProcess, NodeSpec};
 use crate::ports::Ports;
-use crate::probe::{Probe, probe};
 use crate::process::{Exit, ProcessError};
+use crate::readiness::{Readiness, check_readiness};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A node is asked so often whether it is ready.
-const PROBE_EVERY: Duration = Duration::from_millis(50);
+/// Interval between readiness checks.
+const READINESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a cluster consists of.
+/// The configuration of a local cluster.
 #[derive(Clone, Debug)]
-pub struct Spec {
-    /// The program to run: normally this one.
+pub struct ClusterSpec {
+    /// The `quorate` executable, normally the running one.
     pub binary: PathBuf,
     /// Holds one data directory and one log per node.
     pub directory: PathBuf,
     /// Ports of the nodes, which get the ids 1, 2, 3….
     pub ports: Vec<Ports>,
-    /// Further arguments for every `serve`.
+    /// Additional arguments for every `serve` command.
     pub arguments: Vec<String>,
 }
 
-/// How one node went down.
+/// How one node stopped.
 #[derive(Clone, Copy, Debug)]
 pub struct StopReport {
-    /// Which one.
+    /// The node's id.
     pub node: u64,
-    /// How it ended; `None`: it did not in time and was killed.
+    /// The exit status; `None` if the node did not exit in time and was killed.
     pub exit: Option<Exit>,
 }
 
-/// The processes. Dropping this kills what still runs.
+/// The node processes of a local cluster. Dropping it kills all that are still running.
 #[derive(Debug)]
-pub struct Processes {
+pub struct LocalCluster {
     nodes: Vec<NodeProcess>,
 }
 
-impl Processes {
-    /// A cluster that does not run yet. Each node gets its part of this machine's cores: nodes that have more threads than
-    /// that between them spend their time on waking and replacing each other's.
+impl LocalCluster {
+    /// Creates a cluster without starting it. The nodes divide the host's cores among them, because more threads than
+    /// cores would waste time on context switches.
     #[must_use]
-    pub fn new(spec: &Spec) -> Self {
+    pub fn new(spec: &ClusterSpec) -> Self {
         let ids = 1_u64..;
         let peers: Vec<String> =
             ids.clone().zip(&spec.ports).map(|(id, p)| format!("{id}=127.0.0.1:{}", p.peer)).collect();
-        let worker_threads = part_of(cores(), spec.ports.len());
+        let worker_threads = cores_per_node(cores(), spec.ports.len());
         let nodes = ids.zip(&spec.ports).map(|(id, &ports)| {
             let data_dir = spec.directory.join(format!("node-{id}"));
             let log = spec.directory.join(format!("node-{id}.log"));
@@ -73,13 +73,13 @@ impl Processes {
         &self.nodes
     }
 
-    /// Where clients reach the nodes.
+    /// Returns the client addresses of the nodes.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|n| format!("127.0.0.1:{}", n.spec().ports.client)).collect()
     }
 
-    /// Starts every node that does not run.
+    /// Starts every node that is not running.
     ///
     /// # Errors
     /// The first [`ProcessError`].
@@ -95,70 +95,70 @@ impl Processes {
         self.nodes.get_mut(index).map_or(Ok(()), NodeProcess::start)
     }
 
-    /// One node, to do something to it.
+    /// Returns the node at `index`, for example to kill or pause it.
     pub fn node_mut(&mut self, index: usize) -> Option<&mut NodeProcess> {
         self.nodes.get_mut(index)
     }
 
-    /// Whether the node answers that it is ready, now.
+    /// Returns whether the node is running and reports that it is ready.
     pub async fn is_ready(&self, index: usize) -> bool {
         match self.nodes.get(index) {
             Some(node) if node.pid().is_some() && !node.is_paused() => {
-                probe(node.spec().ports.http).await == Probe::Ready
+                check_readiness(node.spec().ports.http).await == Readiness::Ready
             }
             _ => false,
         }
     }
 
-    /// Waits until every node is ready; `ready` hears of each with the time it took.
+    /// Waits until every node is ready. Calls `on_ready` for each node with the time that it took.
     ///
     /// # Errors
-    /// [`ProcessError::Ended`] as soon as one ends, [`ProcessError::NotReady`] after `patience`.
+    /// [`ProcessError::Exited`] as soon as a node exits, [`ProcessError::NotReady`] after `timeout`.
     pub async fn wait_ready(
         &mut self,
-        patience: Duration,
-        mut ready: impl FnMut(&NodeSpec, Duration),
+        timeout: Duration,
+        mut on_ready: impl FnMut(&NodeSpec, Duration),
     ) -> Result<(), ProcessError> {
         let start = Instant::now();
         let mut waiting: Vec<usize> = (0..self.nodes.len()).collect();
         loop {
-            let mut still = Vec::new();
+            let mut not_ready_yet = Vec::new();
             let mut last = None;
             for index in waiting {
                 let Some(node) = self.nodes.get_mut(index) else { continue };
                 node.check()?;
                 let spec = node.spec();
-                match probe(spec.ports.http).await {
-                    Probe::Ready => ready(spec, start.elapsed()),
+                match check_readiness(spec.ports.http).await {
+                    Readiness::Ready => on_ready(spec, start.elapsed()),
                     other => {
                         last.get_or_insert((index, other));
-                        still.push(index);
+                        not_ready_yet.push(index);
                     }
                 }
             }
-            waiting = still;
+            waiting = not_ready_yet;
             let Some((index, state)) = last else { return Ok(()) };
-            if start.elapsed() >= patience {
-                return Err(self.not_ready(index, patience, &state));
+            if start.elapsed() >= timeout {
+                return Err(self.not_ready(index, timeout, &state));
             }
-            tokio::time::sleep(PROBE_EVERY).await;
+            tokio::time::sleep(READINESS_INTERVAL).await;
         }
     }
 
-    /// Says so when a node ended by itself.
+    /// Checks that no node has exited unexpectedly.
     ///
     /// # Errors
-    /// [`ProcessError::Ended`].
+    /// [`ProcessError::Exited`].
     pub fn check(&mut self) -> Result<(), ProcessError> {
         self.nodes.iter_mut().try_for_each(|node| node.check())
     }
 
-    /// SIGTERM to all at once, then waits for each; what has not ended after `patience` is killed.
+    /// Sends SIGTERM to all nodes and waits for them. Kills the nodes that have not exited after `timeout`.
     ///
     /// # Errors
     /// [`ProcessError::Signal`].
-    pub async fn stop_all(&mut self, patience: Duration) -> Result<Vec<StopReport>, ProcessError> {
-        let deadline = Instant::now() + patience;
+    pub async fn stop_all(&mut self, timeout: Duration) -> Result<Vec<StopReport>, ProcessError> {
+        let deadline = Instant::now() + timeout;
         for node in &mut self.nodes {
             node.terminate()?;
         }
@@ -173,11 +173,11 @@ impl Processes {
         Ok(reports)
     }
 
-    fn not_ready(&self, index: usize, waited: Duration, state: &Probe) -> ProcessError {
+    fn not_ready(&self, index: usize, waited: Duration, state: &Readiness) -> ProcessError {
         let spec = self.nodes.get(index).map(NodeProcess::spec);
         let state = match state {
-            Probe::NotReady(said) => format!("it says {said:?}"),
-            Probe::Ready | Probe::Silent => "its http port does not answer".to_owned(),
+            Readiness::NotReady(reason) => format!("it reports {reason:?}"),
+            Readiness::Ready | Readiness::NoResponse => "its HTTP port does not respond".to_owned(),
         };
         ProcessError::NotReady {
             name: spec.map_or_else(String::new, |s| format!("node {}", s.id)),
@@ -192,8 +192,8 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZeroUsize::get)
 }
 
-/// Of so many cores what each of so many nodes gets.
-fn part_of(cores: usize, nodes: usize) -> usize {
+/// Returns each node's share of the cores, at least 1.
+fn cores_per_node(cores: usize, nodes: usize) -> usize {
     cores.checked_div(nodes).unwrap_or(cores).max(1)
 }
 
@@ -202,9 +202,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_share_the_cores_and_each_has_one_at_least() {
+    fn each_node_gets_a_share_of_the_cores_and_at_least_one() {
         assert_eq!(
-            [(2, 3), (3, 3), (8, 3), (16, 1), (4, 0)].map(|(cores, nodes)| part_of(cores, nodes)),
+            [(2, 3), (3, 3), (8, 3), (16, 1), (4, 0)].map(|(cores, nodes)| cores_per_node(cores, nodes)),
             [1, 1, 2, 16, 4]
         );
     }

@@ -1,17 +1,17 @@
-//! Real processes on this machine: started, killed, paused, watched and measured. Clusters of `quorate serve` for `dev`,
-//! `bench` and `prove`, and whatever else a measurement compares them with.
+//! Starts, kills, pauses and measures real processes on this host. The commands `dev`, `bench` and `prove` use this
+//! crate for local clusters, and the benchmark harness uses it for other brokers.
 //!
-//! Every node runs with `serve`, holds the read end of a pipe whose write end is ours, and stops when that pipe closes:
-//! whatever ends the parent, `kill -9` included, ends its nodes.
+//! Every node's stdin is a pipe from the parent process, and the node stops when that pipe closes. The nodes therefore
+//! exit whenever the parent does, even after `kill -9`.
 
 mod cluster;
 mod node;
 mod ports;
-mod probe;
 mod process;
+mod readiness;
 mod usage;
 
-pub use cluster::{Processes, Spec, StopReport};
+pub use cluster::{ClusterSpec, LocalCluster, StopReport};
 pub use node::{NodeProcess, NodeSpec};
 pub use ports::{Ports, PortsError};
 pub use process::{Command, Exit, Process, ProcessError};

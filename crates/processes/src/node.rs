@@ -1,4 +1,4 @@
-//! One node process.
+//! The `quorate serve` process of one node in a local cluster.
 
 use crate::ports::Ports;
 use crate::process::{Command, Process, ProcessError};
@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 /// How to start one node.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
-    /// Its id.
+    /// The node's id.
     pub id: u64,
-    /// Its ports on the loopback interface.
+    /// The node's ports on the loopback interface.
     pub ports: Ports,
-    /// Its data directory.
+    /// The node's data directory.
     pub data_dir: PathBuf,
-    /// Where its output goes; appended to.
+    /// The file to which the node's output is appended.
     pub log: PathBuf,
     /// Arguments after `serve`.
     pub arguments: Vec<String>,
-    /// Threads for its work.
+    /// Number of worker threads.
     pub worker_threads: usize,
 }
 
@@ -30,27 +30,25 @@ pub struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// A node that does not run yet.
-    ///
-    /// `binary`: the program `quorate`.
+    /// Creates a node without starting it. `binary` is the `quorate` executable.
     #[must_use]
     pub fn new(binary: &Path, spec: NodeSpec) -> Self {
         let process = Process::new(command(binary, &spec, &[]));
         Self { spec, process }
     }
 
-    /// Runs another program from its next start on, with further arguments.
-    pub fn run_with(&mut self, binary: &Path, further: &[String]) {
-        self.process.set_command(command(binary, &self.spec, further));
+    /// Sets the executable and additional arguments for the next start.
+    pub fn set_binary(&mut self, binary: &Path, extra_arguments: &[String]) {
+        self.process.set_command(command(binary, &self.spec, extra_arguments));
     }
 
-    /// How it is started.
+    /// Returns the node's configuration.
     #[must_use]
     pub fn spec(&self) -> &NodeSpec {
         &self.spec
     }
 
-    /// Starts it; does nothing when it runs.
+    /// Creates the data directory and starts the node. Does nothing if it is already running.
     ///
     /// # Errors
     /// [`ProcessError::Directory`] and [`ProcessError::Spawn`].
@@ -62,13 +60,14 @@ impl NodeProcess {
     }
 }
 
-fn command(binary: &Path, spec: &NodeSpec, further: &[String]) -> Command {
-    let arguments = ["serve".to_owned()].into_iter().chain(spec.arguments.iter().chain(further).cloned());
+fn command(binary: &Path, spec: &NodeSpec, extra_arguments: &[String]) -> Command {
+    let arguments =
+        ["serve".to_owned()].into_iter().chain(spec.arguments.iter().chain(extra_arguments).cloned());
     Command {
         name: format!("node {}", spec.id),
         program: binary.to_owned(),
         arguments: arguments.collect(),
-        // Not as an argument: a program from before this setting would not start.
+        // An environment variable instead of a flag, because older versions fail on flags that they do not know.
         environment: vec![("QUORATE_WORKER_THREADS".to_owned(), spec.worker_threads.to_string())],
         log: spec.log.clone(),
     }

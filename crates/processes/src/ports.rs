@@ -1,55 +1,64 @@
-//! Which ports a cluster on this machine uses.
+//! Port allocation for a cluster that runs on this host.
 
 use std::net::{Ipv4Addr, TcpListener};
 use thiserror::Error;
 
-/// Below the range from which systems draw the ports of outgoing connections (32,768 on Linux, 49,152 on macOS): a port
-/// of a node that is down must not be taken by somebody's outgoing connection before the node is back.
-const FREE: std::ops::Range<u16> = 20_000..32_000;
+/// Where to search for free ports. The range is below the ephemeral ports (from 32,768 on Linux, 49,152 on macOS), so
+/// that an outgoing connection cannot take the port of a node while that node is down.
+const SEARCH_RANGE: std::ops::Range<u16> = 20_000..32_000;
 
-/// Distance between the blocks of client, peer and http ports: node ids of one machine go up to 9.
+/// Distance between the ranges of client, peer and HTTP ports. A local cluster has at most 9 nodes.
 const STRIDE: u16 = 10;
 
 /// The three ports of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
-    /// For clients.
+    /// The port for clients.
     pub client: u16,
-    /// For peers.
+    /// The port for other nodes.
     pub peer: u16,
-    /// For metrics and probes.
+    /// The port for metrics and health checks.
     pub http: u16,
 }
 
-/// Why no ports were found.
+/// Why ports could not be allocated.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PortsError {
-    /// The block does not fit below 65,536.
+    /// The ranges of client, peer and HTTP ports are too small for this many nodes.
+    #[error("a base port has room for at most {} nodes, but {nodes} were requested", STRIDE - 1)]
+    TooManyNodes {
+        /// Number of nodes.
+        nodes: u16,
+    },
+    /// The ports do not fit below 65,536.
     #[error("the base port {base} leaves no room for {nodes} nodes: choose one below {max}")]
     BaseTooHigh {
-        /// As given.
+        /// The requested base port.
         base: u16,
-        /// How many nodes.
+        /// Number of nodes.
         nodes: u16,
-        /// First base that is too high.
+        /// The lowest base port that is too high.
         max: u16,
     },
-    /// Everything is taken.
-    #[error("no {needed} free ports between {} and {}", FREE.start, FREE.end)]
+    /// There are not enough free ports.
+    #[error("no {needed} free ports between {} and {}", SEARCH_RANGE.start, SEARCH_RANGE.end)]
     NoneFree {
-        /// How many were asked for.
+        /// Number of ports needed.
         needed: u16,
     },
 }
 
 impl Ports {
-    /// Fixed ports from a base: clients at `base…`, peers at `base + 10…`, http at `base + 20…`.
+    /// Assigns fixed ports: client ports start at `base`, peer ports at `base + 10`, HTTP ports at `base + 20`.
     ///
     /// # Errors
-    /// [`PortsError::BaseTooHigh`].
+    /// [`PortsError::TooManyNodes`] and [`PortsError::BaseTooHigh`].
     pub fn from_base(base: u16, nodes: u16) -> Result<Vec<Self>, PortsError> {
+        if nodes >= STRIDE {
+            return Err(PortsError::TooManyNodes { nodes });
+        }
         let max = u16::MAX - 3 * STRIDE;
-        if base >= max || nodes >= STRIDE {
+        if base >= max {
             return Err(PortsError::BaseTooHigh { base, nodes, max });
         }
         Ok((0..nodes)
@@ -57,16 +66,16 @@ impl Ports {
             .collect())
     }
 
-    /// Ports on which nothing listens now. The search starts at a place that depends on this process, so that two
-    /// clusters started at the same time rarely look at the same ports.
+    /// Finds ports that are free now. The search starts at an offset derived from the process id, so that two clusters
+    /// started at the same time rarely choose the same ports.
     ///
     /// # Errors
     /// [`PortsError::NoneFree`].
     pub fn free(nodes: u16) -> Result<Vec<Self>, PortsError> {
-        let span = u32::from(FREE.end - FREE.start);
+        let span = u32::from(SEARCH_RANGE.end - SEARCH_RANGE.start);
         let offset = std::process::id().wrapping_mul(97) % span;
         let mut free = (0..span)
-            .filter_map(|i| u16::try_from((offset + i) % span).ok().map(|p| FREE.start + p))
+            .filter_map(|i| u16::try_from((offset + i) % span).ok().map(|p| SEARCH_RANGE.start + p))
             .filter(|&port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());
         let mut next = || free.next().ok_or(PortsError::NoneFree { needed: 3 * nodes });
         (0..nodes).map(|_| Ok(Self { client: next()?, peer: next()?, http: next()? })).collect()
@@ -84,10 +93,11 @@ mod tests {
         assert_eq!(ports[0], Ports { client: 7411, peer: 7421, http: 7431 });
         assert_eq!(ports[2], Ports { client: 7413, peer: 7423, http: 7433 });
         assert!(matches!(Ports::from_base(65_530, 3), Err(PortsError::BaseTooHigh { .. })));
+        assert_eq!(Ports::from_base(7411, 10), Err(PortsError::TooManyNodes { nodes: 10 }));
     }
 
     #[test]
-    fn free_ports_are_all_different() {
+    fn free_ports_are_distinct() {
         let ports = Ports::free(5).unwrap();
         let all: BTreeSet<u16> = ports.iter().flat_map(|p| [p.client, p.peer, p.http]).collect();
         assert_eq!(all.len(), 15);

@@ -1,4 +1,4 @@
-//! One process: started, killed with its children, paused, watched.
+//! Control of one child process and its descendants: start, signal, wait and measure.
 
 use crate::usage::{Usage, usage};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -12,22 +12,22 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::process::{Child, ChildStdin};
 
-/// Enough of a log to hold the error that ended a process.
+/// How much of the end of a log an error includes. Enough for the message with which a process exited.
 const LOG_TAIL_BYTES: u64 = 4096;
 
 /// How to start a process.
 #[derive(Clone, Debug)]
 pub struct Command {
-    /// What it is called in errors: `node 1`.
+    /// The name used in error messages, such as `node 1`.
     pub name: String,
-    /// What to run.
+    /// The executable.
     pub program: PathBuf,
-    /// Its arguments.
+    /// The command-line arguments.
     pub arguments: Vec<String>,
-    /// Added to the environment. Of the parent's, what begins with `QUORATE_` is taken out: what is set for the parent must
-    /// not configure its children.
+    /// Additional environment variables. The parent's environment is inherited except for `QUORATE_*`, so that the
+    /// parent's settings do not configure its children.
     pub environment: Vec<(String, String)>,
-    /// Where its output goes; appended to.
+    /// The file to which stdout and stderr are appended.
     pub log: PathBuf,
 }
 
@@ -36,13 +36,13 @@ pub struct Command {
 pub struct Exit(ExitStatus);
 
 impl Exit {
-    /// The exit code; `None` when a signal ended it.
+    /// Returns the exit code, or `None` if a signal ended the process.
     #[must_use]
     pub fn code(self) -> Option<i32> {
         self.0.code()
     }
 
-    /// Whether it ended as it should.
+    /// Returns whether the process exited with code 0.
     #[must_use]
     pub fn is_clean(self) -> bool {
         self.0.success()
@@ -55,65 +55,65 @@ impl fmt::Display for Exit {
     }
 }
 
-/// Why something could not be done to a process.
+/// Why an operation on a process failed.
 #[derive(Debug, Error)]
 pub enum ProcessError {
-    /// The program would not start.
+    /// The program could not be started.
     #[error("cannot start {name} ({program}): {source}", program = program.display())]
     Spawn {
-        /// Which process.
+        /// Name of the process.
         name: String,
-        /// What was run.
+        /// The executable.
         program: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Its directory or log file could not be made.
+    /// The data directory or log file could not be created.
     #[error("cannot use {path}: {source}", path = path.display())]
     Directory {
-        /// Which one.
+        /// The directory or file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
     /// A signal could not be sent.
     #[error("cannot signal {name}: {source}")]
     Signal {
-        /// Which process.
+        /// Name of the process.
         name: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// What it uses could not be read.
-    #[error("cannot read what {name} uses from /proc: {source}")]
+    /// The resource usage could not be read.
+    #[error("cannot read the resource usage of {name} from /proc: {source}")]
     Usage {
-        /// Which process.
+        /// Name of the process.
         name: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// It ended although nobody asked it to.
-    #[error("{name} ended by itself ({exit}); the end of its log {log}:\n{tail}", log = log.display())]
-    Ended {
-        /// Which process.
+    /// The process exited without being asked to.
+    #[error("{name} exited unexpectedly ({exit}); last lines of its log {log}:\n{tail}", log = log.display())]
+    Exited {
+        /// Name of the process.
         name: String,
-        /// How.
+        /// The exit status.
         exit: Exit,
-        /// Its log.
+        /// Path of the log file.
         log: PathBuf,
-        /// The last lines.
+        /// The last lines of the log.
         tail: String,
     },
-    /// It did not become ready.
+    /// The process did not become ready in time.
     #[error("{name} was not ready after {waited:?}: {state}; its log is {log}", log = log.display())]
     NotReady {
-        /// Which process.
+        /// Name of the process.
         name: String,
-        /// For how long it was waited for.
+        /// How long the caller waited.
         waited: Duration,
-        /// What it last said.
+        /// The result of the last readiness check.
         state: String,
-        /// Its log.
+        /// Path of the log file.
         log: PathBuf,
     },
 }
@@ -123,42 +123,43 @@ pub enum ProcessError {
 pub struct Process {
     command: Command,
     child: Option<Child>,
-    /// Closing it tells a node to stop. Kept apart from the child, whose `wait` would close it and so be a second signal.
-    lifeline: Option<ChildStdin>,
+    /// The child's stdin. A node stops when this pipe closes. Stored outside `child`, because `Child::wait` closes
+    /// stdin, which the node would treat as a second stop signal.
+    stdin: Option<ChildStdin>,
     paused: bool,
 }
 
 impl Process {
-    /// One that does not run yet.
+    /// Creates a handle without starting the process.
     #[must_use]
     pub fn new(command: Command) -> Self {
-        Self { command, child: None, lifeline: None, paused: false }
+        Self { command, child: None, stdin: None, paused: false }
     }
 
-    /// How it is started.
+    /// Returns the command that starts the process.
     #[must_use]
     pub fn command(&self) -> &Command {
         &self.command
     }
 
-    /// Runs something else from its next start on.
+    /// Sets the command for the next start.
     pub fn set_command(&mut self, command: Command) {
         self.command = command;
     }
 
-    /// The process id while it runs; that of its group too.
+    /// Returns the process id, which is also the id of its process group, or `None` if it is not running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().and_then(Child::id)
     }
 
-    /// Whether it is stopped by [`Process::pause`].
+    /// Returns whether the process is stopped by [`Process::pause`].
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.paused
     }
 
-    /// Starts it; does nothing when it runs.
+    /// Starts the process. Does nothing if it is already running.
     ///
     /// # Errors
     /// [`ProcessError::Directory`] and [`ProcessError::Spawn`].
@@ -173,28 +174,29 @@ impl Process {
         let mut child = tokio::process::Command::new(program)
             .args(arguments)
             .env_clear()
-            .envs(inherited())
+            .envs(inherited_environment())
             .envs(environment.iter().cloned())
             .stdin(Stdio::piped())
             .stdout(output)
             .stderr(errors)
-            // A group of its own: Ctrl-C in the terminal is for the parent, which stops its children in order.
+            // Use a separate process group, so that Ctrl-C reaches only the parent, which then stops its children
+            // cleanly.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
             .map_err(|source| ProcessError::Spawn { name: name.clone(), program: program.clone(), source })?;
-        self.lifeline = child.stdin.take();
+        self.stdin = child.stdin.take();
         self.child = Some(child);
         self.paused = false;
         Ok(())
     }
 
-    /// `kill -9` to it and its children, and waits until the process is gone, so that its ports and locks are free.
+    /// Sends SIGKILL to the process group and waits for the process to exit, so that its ports and locks are free.
     ///
     /// # Errors
     /// [`ProcessError::Signal`].
     pub async fn kill(&mut self) -> Result<(), ProcessError> {
-        // That it has just ended by itself is no error.
+        // The process may have just exited, which is not an error.
         let _ = self.signal(Signal::KILL);
         let Some(mut child) = self.child.take() else { return Ok(()) };
         self.paused = false;
@@ -202,7 +204,7 @@ impl Process {
         child.kill().await.map_err(|source| ProcessError::Signal { name: name.clone(), source })
     }
 
-    /// SIGSTOP: the process keeps its connections and does nothing.
+    /// Sends SIGSTOP. The process stops running but keeps its connections open.
     ///
     /// # Errors
     /// [`ProcessError::Signal`].
@@ -212,7 +214,7 @@ impl Process {
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     ///
     /// # Errors
     /// [`ProcessError::Signal`].
@@ -221,7 +223,7 @@ impl Process {
         self.signal(Signal::CONT)
     }
 
-    /// SIGTERM. Wait with [`Process::wait`].
+    /// Sends SIGTERM. Use [`Process::wait`] to wait for the exit.
     ///
     /// # Errors
     /// [`ProcessError::Signal`].
@@ -232,23 +234,23 @@ impl Process {
         self.signal(Signal::TERM)
     }
 
-    /// Waits for the end of the process. `None`: it did not run, or has not ended after `patience`.
-    pub async fn wait(&mut self, patience: Duration) -> Option<Exit> {
+    /// Waits up to `timeout` for the process to exit. Returns `None` if it was not running or has not exited by then.
+    pub async fn wait(&mut self, timeout: Duration) -> Option<Exit> {
         let child = self.child.as_mut()?;
-        let status = tokio::time::timeout(patience, child.wait()).await.ok()?.ok()?;
+        let status = tokio::time::timeout(timeout, child.wait()).await.ok()?.ok()?;
         self.child = None;
         Some(Exit(status))
     }
 
-    /// Says so when the process ended by itself.
+    /// Checks that the process has not exited unexpectedly.
     ///
     /// # Errors
-    /// [`ProcessError::Ended`] with the end of its log.
+    /// [`ProcessError::Exited`] with the end of its log.
     pub fn check(&mut self) -> Result<(), ProcessError> {
         let ended = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
         let Some(status) = ended else { return Ok(()) };
         self.child = None;
-        Err(ProcessError::Ended {
+        Err(ProcessError::Exited {
             name: self.command.name.clone(),
             exit: Exit(status),
             log: self.command.log.clone(),
@@ -256,7 +258,7 @@ impl Process {
         })
     }
 
-    /// What it and its children used so far; nothing when it does not run.
+    /// Returns the resource usage of the process and its descendants, or zeros if it is not running.
     ///
     /// # Errors
     /// [`ProcessError::Usage`].
@@ -265,7 +267,7 @@ impl Process {
         usage(pid).map_err(|source| ProcessError::Usage { name: self.command.name.clone(), source })
     }
 
-    /// To the whole group: a broker that is started by a script is the script's child.
+    /// Signals the whole process group, because a broker that a script starts is a child of that script.
     fn signal(&self, signal: Signal) -> Result<(), ProcessError> {
         let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
         let Some(pid) = pid else { return Ok(()) };
@@ -276,16 +278,16 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The child itself is killed by the runtime; this is for what it started. Nobody is left to hear of a failure.
+        // Tokio kills the child itself; this signal is for its descendants. A failure cannot be reported from `drop`.
         let _ = self.signal(Signal::KILL);
     }
 }
 
-fn inherited() -> impl Iterator<Item = (OsString, OsString)> {
+fn inherited_environment() -> impl Iterator<Item = (OsString, OsString)> {
     std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("QUORATE_"))
 }
 
-/// The last whole lines of a log; empty when it cannot be read.
+/// Returns the last complete lines of a log, or an empty string if the log cannot be read.
 fn tail(path: &Path) -> String {
     let read = || -> io::Result<String> {
         let mut file = File::open(path)?;
@@ -330,32 +332,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn process_that_ends_by_itself_is_reported_with_its_log() {
+    async fn exit_code_and_log_are_available_after_exit() {
         let dir = tempfile::tempdir().unwrap();
         let mut process = shell(dir.path(), "echo out of luck; exit 3");
         process.start().unwrap();
         let exit = process.wait(Duration::from_secs(10)).await.unwrap();
         assert_eq!(exit.code(), Some(3));
         assert_eq!(tail(&process.command().log), "out of luck");
-        assert!(process.check().is_ok(), "an end that was waited for is not reported again");
+        assert!(process.check().is_ok(), "an exit that `wait` returned must not be reported again");
     }
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn killing_a_process_kills_its_children_and_counts_them_before() {
+    async fn children_are_measured_and_killed_with_their_parent() {
         let dir = tempfile::tempdir().unwrap();
         let mut process = shell(dir.path(), "while :; do :; done & echo $!; wait");
         process.start().unwrap();
         let log = process.command().log.clone();
         let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
         while process.usage().unwrap().cpu_seconds < 0.02 {
-            assert!(tokio::time::Instant::now() < deadline, "the child's work was not counted");
+            assert!(tokio::time::Instant::now() < deadline, "the child's CPU time was not counted");
             tokio::task::yield_now().await;
         }
         let child = tail(&log);
         process.kill().await.unwrap();
         let stat = PathBuf::from("/proc").join(child).join("stat");
-        // Nobody may have reaped it yet, but it does not run.
+        // The child may remain as a zombie until it is reaped.
         while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z")) {
             assert!(tokio::time::Instant::now() < deadline, "the child still runs");
             tokio::task::yield_now().await;

@@ -1,23 +1,23 @@
-//! What processes use, from `/proc`.
+//! Resource usage of a process tree, read from Linux's `/proc`.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Add, Sub};
 use std::path::Path;
 
-/// `/proc/PID/stat` counts in these, on every Linux since 2.6 (`USER_HZ`, proc(5)).
+/// The unit of CPU time in `/proc/PID/stat`, on every Linux since 2.6 (`USER_HZ`, proc(5)).
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What a process and its children used since they were started.
+/// Resources that a process and its descendants have used since they started.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Usage {
-    /// In user and kernel mode.
+    /// CPU time in user and kernel mode.
     pub cpu_seconds: f64,
-    /// Resident now.
+    /// Current resident set size.
     pub memory_bytes: f64,
-    /// Handed to the storage layer.
+    /// Bytes written to storage.
     pub written_bytes: f64,
-    /// Handed to the kernel by `write` and its kin, to files and sockets alike.
+    /// Bytes passed to `write` and similar system calls, for both files and sockets.
     pub output_bytes: f64,
 }
 
@@ -34,7 +34,7 @@ impl Add for Usage {
     }
 }
 
-/// What was used since `earlier`. Memory is that of now: it is a level, not a sum.
+/// Computes the usage since `earlier`. Memory is a gauge, so the result keeps the current value.
 impl Sub for Usage {
     type Output = Self;
 
@@ -48,10 +48,10 @@ impl Sub for Usage {
     }
 }
 
-/// What a process and all that descend from it use.
+/// Returns the total usage of a process and all its descendants.
 ///
 /// # Errors
-/// When `/proc` has no such process, or is not in the form of Linux.
+/// If the process does not exist, or `/proc` does not have the Linux format.
 pub fn usage(pid: u32) -> io::Result<Usage> {
     let parents = parents()?;
     let mut all = vec![pid];
@@ -60,10 +60,10 @@ pub fn usage(pid: u32) -> io::Result<Usage> {
         all.extend(parents.iter().filter(|(_, of)| **of == parent).map(|(child, _)| *child));
         next += 1;
     }
-    let mut sum = of_one(pid)?;
+    let mut sum = process_usage(pid)?;
     for child in all.into_iter().skip(1) {
-        // One that has just ended counts as nothing.
-        sum = sum + of_one(child).unwrap_or_default();
+        // A child that has just exited counts as zero.
+        sum = sum + process_usage(child).unwrap_or_default();
     }
     Ok(sum)
 }
@@ -81,18 +81,19 @@ fn parents() -> io::Result<BTreeMap<u32, u32>> {
     Ok(parents)
 }
 
-fn of_one(pid: u32) -> io::Result<Usage> {
-    let foreign = || io::Error::new(io::ErrorKind::InvalidData, format!("/proc/{pid} is not as on Linux"));
-    // What another user's process wrote is told to root only.
+fn process_usage(pid: u32) -> io::Result<Usage> {
+    let bad_format =
+        || io::Error::new(io::ErrorKind::InvalidData, format!("/proc/{pid} has an unexpected format"));
+    // Only root can read the I/O counters of another user's process.
     let io = read(pid, "io").unwrap_or_default();
-    parse(&read(pid, "stat")?, &read(pid, "status")?, &io).ok_or_else(foreign)
+    parse(&read(pid, "stat")?, &read(pid, "status")?, &io).ok_or_else(bad_format)
 }
 
 fn read(pid: u32, name: &str) -> io::Result<String> {
     std::fs::read_to_string(Path::new("/proc").join(pid.to_string()).join(name))
 }
 
-/// What follows the program's name, which may hold blanks and brackets: state, parent, …
+/// Returns the fields of `stat` after the program name (state, parent, …). The name may contain spaces and brackets.
 fn fields(stat: &str) -> Option<impl Iterator<Item = &str>> {
     Some(stat.rsplit_once(')')?.1.split_ascii_whitespace())
 }
@@ -106,7 +107,7 @@ fn parse(stat: &str, status: &str, io: &str) -> Option<Usage> {
         let line = text.lines().find_map(|l| l.strip_prefix(name))?;
         line.split_ascii_whitespace().next()?.parse::<f64>().ok()
     };
-    // A process that is ending has no memory left.
+    // An exiting process has no `VmRSS` line.
     let memory_bytes = number(status, "VmRSS:").unwrap_or(0.0) * 1024.0;
     let written_bytes = number(io, "write_bytes:").unwrap_or(0.0);
     let output_bytes = number(io, "wchar:").unwrap_or(0.0);
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proc_is_read_also_when_the_name_has_blanks() {
+    fn stat_is_parsed_when_the_name_has_spaces() {
         let stat = "12 (a (b) c) S 1 12 12 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 9 0 1 2 3";
         let status = "Name:\tx\nVmRSS:\t    2000 kB\n";
         let io = "rchar: 1\nwchar: 9\nwrite_bytes: 4096\ncancelled_write_bytes: 5\n";

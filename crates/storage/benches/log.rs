@@ -1,4 +1,4 @@
-//! What the segmented log costs beside the disk: checksums, copies, the index in memory, and reading all of it again.
+//! Benchmarks of the log's CPU cost on an in-memory disk: checksums, copies, the in-memory index and replay.
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 mod support;
@@ -17,15 +17,16 @@ use tokio::sync::oneshot;
 const GROUP: GroupId = GroupId::new(7);
 const MESSAGES: u64 = 1_000;
 const MESSAGE_BYTES: usize = 256;
-/// Appends between two purges: the log stays short, and its files go round.
+/// Number of appends between two purges. Purging keeps the log short and lets it reuse its files.
 const PURGE_APPENDS: u64 = 32;
-/// Appends that make the log that is replayed: not a whole segment, because of a full one only the index is read.
+/// Number of appends in the replayed log. They must not fill a segment, because a replay reads only the index of a
+/// sealed segment.
 const REPLAYED_APPENDS: u64 = 32;
 
-/// How a thousand messages come: as one entry, or as an entry for each. Entries per append, and their name.
+/// The two ways to append 1,000 messages, as pairs of entries per append and benchmark name.
 const SHAPES: [(u64, &str); 2] = [(1, "as one entry"), (MESSAGES, "as an entry each")];
 
-/// All benches together are to take a minute or two: short times, and enough samples that a tenth shows.
+/// Uses short runs so that all benchmarks finish in a minute or two, with enough samples to detect a 10% change.
 fn criterion() -> Criterion {
     Criterion::default()
         .warm_up_time(Duration::from_millis(300))
@@ -35,17 +36,17 @@ fn criterion() -> Criterion {
         .configure_from_args()
 }
 
-/// As in production, with smaller files: they are in memory.
+/// The production options, with smaller segments because the files are in memory.
 fn options() -> StorageOptions {
     StorageOptions { segment_bytes: 16 << 20, ..StorageOptions::default() }
 }
 
-/// One thread, so that the writer's work is on the clock and no other core's wake-ups are.
+/// Uses one thread, so that the measurement includes the writer's work and no cross-core wake-ups.
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_time().build().unwrap()
 }
 
-/// What a broker leaves and finds when it starts.
+/// A data directory that survives a restart of the storage.
 #[derive(Clone)]
 struct Directory {
     disk: MemoryDisk,
@@ -62,25 +63,25 @@ impl Directory {
     }
 }
 
-/// The records of the `number`-th append, of `entries` entries.
+/// Creates the `entries` records of append number `number`.
 fn records(number: u64, entries: u64) -> Vec<Record> {
     let first = number * entries;
     let len = usize::try_from(MESSAGES / entries).unwrap() * MESSAGE_BYTES;
     let bytes = Bytes::from(vec![b'x'; len]);
-    // Not as blocks: those would stay until a checkpoint lets go of them.
+    // The entries have no blocks, because blocks are retained until a checkpoint drops them.
     let record = |index| Record { id: LogId { term: 1, index }, block: false, bytes: bytes.clone() };
     (first..first + entries).map(record).collect()
 }
 
-/// Appends, and waits until it is durable.
+/// Appends records and waits until they are durable.
 async fn append(group: &GroupStorage, records: Vec<Record>) {
     let (sender, receiver) = oneshot::channel();
     group.append(records, Box::new(move |result| drop(sender.send(result)))).unwrap();
     receiver.await.unwrap().unwrap();
 }
 
-/// Elements are messages. With the keeper's work: zeros ahead, full segments given back.
-fn appending(criterion: &mut Criterion) {
+/// Measures messages appended per second, including the background work of pre-filling and retiring segments.
+fn bench_append(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("log/append");
     group.throughput(Throughput::Elements(MESSAGES));
     for (entries, shape) in SHAPES {
@@ -104,7 +105,7 @@ fn appending(criterion: &mut Criterion) {
     group.finish();
 }
 
-fn written(entries: u64) -> Directory {
+fn directory_with_log(entries: u64) -> Directory {
     let directory = Directory::new();
     runtime().block_on(async {
         let storage = directory.open().await;
@@ -117,14 +118,14 @@ fn written(entries: u64) -> Directory {
     directory
 }
 
-/// Elements are messages.
-fn replaying(criterion: &mut Criterion) {
+/// Measures messages replayed per second.
+fn bench_replay(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("log/replay");
     group.throughput(Throughput::Elements(MESSAGES * REPLAYED_APPENDS));
     for (entries, shape) in SHAPES {
-        let directory = LazyCell::new(|| written(entries));
+        let directory = LazyCell::new(|| directory_with_log(entries));
         group.bench_function(shape, |bencher| {
-            // What is given back is dropped off the clock, and with the runtime the tasks that hold the log.
+            // Criterion drops the return value outside the measurement. Dropping the runtime ends the log's tasks.
             let open = |runtime: Runtime| {
                 let storage = runtime.block_on(directory.open());
                 assert_eq!(storage.group(GROUP).last().unwrap().index + 1, entries * REPLAYED_APPENDS);
@@ -138,7 +139,7 @@ fn replaying(criterion: &mut Criterion) {
 
 fn main() {
     let mut criterion = criterion();
-    appending(&mut criterion);
-    replaying(&mut criterion);
+    bench_append(&mut criterion);
+    bench_replay(&mut criterion);
     criterion.final_summary();
 }

@@ -1,4 +1,4 @@
-//! What a checkpoint costs in the row store: sled, its files on the disk of the temporary directory, and a sync at the end.
+//! Benchmark of writing a checkpoint to the sled row store in a temporary directory, including the final sync.
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 use criterion::{BatchSize, Criterion, Throughput};
@@ -10,7 +10,8 @@ use tokio::runtime::Builder;
 const ROWS: u64 = 4_096;
 const ROW_BYTES: usize = 60;
 
-/// New rows of one topic, or of so many in turn: each topic's are neighbours.
+/// The number of topics over which new rows are spread, and the benchmark name. The rows of one topic have adjacent
+/// keys.
 const SHAPES: [(u64, &str); 2] = [(1, "rows of one topic"), (1_000, "rows of 1,000 topics")];
 
 fn rows(number: u64, topics: u64) -> Vec<Change> {
@@ -18,7 +19,7 @@ fn rows(number: u64, topics: u64) -> Vec<Change> {
     (number * ROWS..(number + 1) * ROWS).map(|row| (key(row), Some(vec![7; ROW_BYTES]))).collect()
 }
 
-/// Elements are rows.
+/// Measures rows written per second.
 fn main() {
     let mut criterion = Criterion::default()
         .warm_up_time(Duration::from_millis(300))

@@ -1,28 +1,31 @@
-//! How small structures become bytes: a format version in front, a CRC-32C at the end, fixed little-endian
-//! fields between. Written by hand because these bytes outlive every library.
+//! The encoding of small on-disk structures.
+//!
+//! An *envelope* is a format version byte, followed by little-endian fields, followed by a CRC-32C. To *seal* an
+//! envelope is to append the checksum. The encoding is written by hand so that the on-disk format does not depend on a
+//! library.
 
 use quorate_types::LogId;
 use thiserror::Error;
 
 const VERSION_LEN: usize = 1;
 const CRC_LEN: usize = 4;
-/// What an envelope adds to its content.
+/// The number of bytes that an envelope adds to its content.
 pub(crate) const ENVELOPE_LEN: usize = VERSION_LEN + CRC_LEN;
 
-/// Bytes that are not what they should be.
+/// The reason why stored bytes could not be decoded.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Malformed {
     /// The checksum does not match.
     #[error("the checksum does not match")]
     Checksum,
-    /// The bytes end before the content does, or go on after it.
+    /// The content is truncated or is followed by extra bytes.
     #[error("the content has the wrong length")]
     Length,
-    /// Written by a version of Quorate that this one does not know.
-    #[error("format version {0} is not known: the data was written by a newer version")]
+    /// The data has a format version that this binary does not support.
+    #[error("format version {0} is not supported: the data was written by a newer version")]
     Version(u8),
-    /// A field has a value that none can have.
-    #[error("a field has an impossible value")]
+    /// A field has an invalid value.
+    #[error("a field has an invalid value")]
     Field,
 }
 
@@ -57,7 +60,7 @@ impl Encoder {
         }
     }
 
-    /// Bytes with their length in front; content beyond 4 GiB is cut, which no caller comes near.
+    /// Appends length-prefixed bytes. Input beyond 4 GiB is truncated; no caller comes near that size.
     pub(crate) fn bytes(mut self, bytes: &[u8]) -> Self {
         let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         self.0.extend_from_slice(&len.to_le_bytes());
@@ -92,7 +95,7 @@ pub(crate) fn unseal(sealed: &[u8], version: u8) -> Result<Decoder<'_>, Malforme
     Ok(Decoder(content))
 }
 
-/// Reads fields in the order in which they were written. Allocates nothing beyond the bytes it was given.
+/// Reads fields in the order in which they were written. Does not allocate.
 #[derive(Debug)]
 pub(crate) struct Decoder<'a>(&'a [u8]);
 
@@ -128,7 +131,7 @@ impl<'a> Decoder<'a> {
             return Ok(None);
         }
         let id = LogId { term: self.u64()?, index: self.u64()? };
-        // Of each entry there is a next one.
+        // Callers compute `index + 1`, which must not overflow.
         if id.index == u64::MAX { Err(Malformed::Field) } else { Ok(Some(id)) }
     }
 
@@ -173,16 +176,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_sealed_is_read_back(a: u32, term: u64, index: u64, b: Vec<u8>, c: Option<Vec<u8>>) {
+        fn sealed_fields_round_trip(a: u32, term: u64, index: u64, b: Vec<u8>, c: Option<Vec<u8>>) {
             let id = Some(LogId { term, index });
             let sealed = Encoder::new(3).u32(a).log_id(id).bytes(&b).optional(c.as_deref()).seal();
             prop_assert_eq!(decode(&sealed), Ok((a, id, b, c)));
         }
 
         #[test]
-        fn garbage_is_refused_without_a_panic(garbage: Vec<u8>) {
+        fn garbage_is_rejected_without_panic(garbage: Vec<u8>) {
             prop_assert!(decode(&garbage).is_err());
-            // Past the checksum too: whatever the fields say, the decoder stays inside its bytes.
+            // Even with a valid checksum, arbitrary fields must not make the decoder read out of bounds.
             let mut inside = Encoder::new(3);
             inside.0.extend(&garbage);
             let _ = decode(&inside.seal());
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn error_reports_unknown_version() {
         assert_eq!(unseal(&Encoder::new(9).seal(), 3).map(|_| ()), Err(Malformed::Version(9)));
     }
 }

@@ -1,4 +1,4 @@
-//! What can go wrong, each with what it names.
+//! The error types of this crate.
 
 use crate::envelope::Malformed;
 use crate::store::StoreError;
@@ -7,77 +7,79 @@ use std::io;
 use std::sync::Arc;
 use thiserror::Error;
 
-/// Why an operation did not happen. Everything but [`StorageError::NotNext`], [`StorageError::TooLarge`] and
-/// [`StorageError::MissingBlock`] stops the storage for good: the node must exit (DESIGN §2.12).
+/// The failure of a storage operation. [`StorageError::NotNext`], [`StorageError::TooLarge`] and
+/// [`StorageError::MissingBlock`] are *refusals*: only that call fails. All other errors are *fatal*: the storage stops
+/// permanently and the node must exit.
 #[derive(Debug, Error)]
 pub enum StorageError {
-    /// The file system refused. Never retried: after a failed sync nobody knows what is on the disk.
+    /// A file system call failed. It is never retried, because the contents of the disk are unknown after a failed
+    /// sync.
     #[error("{doing} {path}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation that failed, such as "opening".
         doing: &'static str,
         /// The file, relative to the data directory.
         path: String,
-        /// The system's reason.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// Bytes that were durable are not what was written.
+    /// Data that was written durably is damaged.
     #[error("{path} is damaged at byte {offset}: {reason}")]
     Corrupt {
         /// The file, relative to the data directory.
         path: String,
-        /// Where.
+        /// The byte offset of the damage in the file.
         offset: u64,
-        /// How that shows.
+        /// The check that failed.
         reason: Malformed,
     },
-    /// The row store is gone. It is rebuilt at the next start.
+    /// The row store failed. It is rebuilt at the next start.
     #[error("{0}")]
     Store(#[from] StoreError),
-    /// A row, or the progress of a group, could not be decoded. The store is rebuilt at the next start.
+    /// A row or the checkpoint metadata of a group could not be decoded. The store is rebuilt at the next start.
     #[error("the rows of group {group} are damaged: {reason}")]
     Rows {
         /// The group.
         group: GroupId,
-        /// How that shows.
+        /// The check that failed.
         reason: Malformed,
     },
-    /// The entry does not follow the last one.
-    #[error("group {group}: entry {got} was appended where {expected} was due")]
+    /// An appended entry does not directly follow the last entry of the log.
+    #[error("group {group}: cannot append entry {got}: the next index is {expected}")]
     NotNext {
         /// The group.
         group: GroupId,
-        /// The index that was due.
+        /// The next index of the log.
         expected: u64,
-        /// The index that came.
+        /// The index of the appended entry.
         got: u64,
     },
-    /// Above what one record, row or key may hold.
-    #[error("group {group}: {what} of {len} bytes is above the limit of {max}")]
+    /// A record, a row key or checkpoint metadata exceeds its size limit.
+    #[error("group {group}: {what} of {len} bytes exceeds the limit of {max}")]
     TooLarge {
         /// The group.
         group: GroupId,
-        /// What it is.
+        /// A description of the oversized item, such as "an entry".
         what: &'static str,
-        /// Its length.
+        /// The length of the item in bytes.
         len: usize,
-        /// The limit.
+        /// The limit in bytes.
         max: usize,
     },
-    /// A snapshot was installed whose block is neither in the log nor was received.
-    #[error("group {group}: the snapshot at {last} needs the block of entry {index}, which is not here")]
+    /// A snapshot cannot be installed because one of its live blocks is neither in the log nor was received.
+    #[error("group {group}: the snapshot at {last} needs the block of entry {index}, which is missing")]
     MissingBlock {
         /// The group.
         group: GroupId,
-        /// The snapshot.
+        /// The last entry of the snapshot.
         last: LogId,
-        /// The entry.
+        /// The index of the entry whose block is missing.
         index: u64,
     },
-    /// A task panicked in the middle of a change of what is stored.
-    #[error("a task panicked in the middle of a change: see the log")]
+    /// A background task panicked, possibly while it was changing stored data.
+    #[error("a storage task panicked: see the log for details")]
     Panicked,
-    /// The storage stopped earlier, and why.
+    /// The storage was stopped by the given earlier error.
     #[error("the storage has stopped: {0}")]
     Stopped(Arc<StorageError>),
     /// [`Storage::close`](crate::Storage::close) was called, or the group was removed.
@@ -86,48 +88,48 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Whether the node can go on: only this call was refused.
+    /// Returns true if only this call failed and the node can continue.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::NotNext { .. } | Self::TooLarge { .. } | Self::MissingBlock { .. })
     }
 }
 
-/// Turns an I/O error into one that says what was being done to which file.
+/// Returns a function that adds the operation and the path to an I/O error.
 pub(crate) fn io(doing: &'static str, path: &str) -> impl FnOnce(io::Error) -> StorageError {
     let path = path.to_owned();
     move |source| StorageError::Io { doing, path, source }
 }
 
-/// Why a data directory could not be opened.
+/// The failure to open a data directory.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// Reading or writing it failed, or what was confirmed is damaged. The directory must be set aside and the
-    /// node must come back as a learner: see [`set_aside`](crate::set_aside).
+    /// Reading or writing the directory failed, or confirmed data is damaged. After damage, the data must be moved
+    /// aside with [`set_aside`](crate::set_aside) and the node must rejoin as a learner.
     #[error("{0}")]
     Storage(#[from] StorageError),
-    /// The files do not fit each other: something that was confirmed is missing.
+    /// The files are inconsistent with each other: confirmed data is missing.
     #[error("the data of group {group} is incomplete: {reason}")]
     Incomplete {
         /// The group.
         group: GroupId,
-        /// What is missing.
+        /// A description of the missing data.
         reason: &'static str,
     },
     /// The directory was written by a newer version.
-    #[error("{path} has format version {found}, this program knows {known}: run a newer version")]
+    #[error("{path} has format version {found}, but this binary supports {known}: run a newer version")]
     Version {
         /// The file.
         path: String,
-        /// Its version.
+        /// The format version of the file.
         found: u64,
-        /// Ours.
+        /// The format version that this binary supports.
         known: u64,
     },
 }
 
 impl OpenError {
-    /// Whether what was confirmed is damaged or missing, so that this replica must be rebuilt from the others.
+    /// Returns true if confirmed data is damaged or missing, so that this node must be rebuilt from the other nodes.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Incomplete { .. } | Self::Storage(StorageError::Corrupt { .. }))

@@ -1,4 +1,4 @@
-//! Small files that are replaced whole: checked when read, durable when written.
+//! Small files that are protected by a checksum and replaced atomically.
 
 use crate::disk::{Disk, unreadable};
 use crate::envelope::{Encoder, Malformed, unseal};
@@ -7,13 +7,13 @@ use bytes::Bytes;
 use std::io::ErrorKind;
 
 const VERSION: u8 = 1;
-/// No file that is read whole is larger (the index of a segment full of tiny records is the largest).
+/// Upper bound on the size of such a file. The largest is the index of a segment that is full of tiny records.
 const BYTES_MAX: u64 = 256 << 20;
 
-/// Reads a file that [`replace_checked`] wrote. `None` when there is none.
+/// Reads a file that [`replace_checked`] wrote. Returns `None` if the file does not exist.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] when it is not what was written.
+/// [`StorageError::Corrupt`] if the file is damaged.
 pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>, StorageError> {
     let file = match disk.open(path, false).await {
         Ok(file) => file,
@@ -33,11 +33,11 @@ pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>
     content(&bytes).map(Some).map_err(corrupt)
 }
 
-/// Writes `content` to `path`: after a power cut at any moment the file holds either the old content or the new,
-/// and the new once this has returned.
+/// Atomically replaces the content of `path`. After a power cut the file holds either the old or the new content. The
+/// new content is durable on return.
 ///
 /// # Errors
-/// [`StorageError::Io`] when the disk refuses; the old content is then still there.
+/// [`StorageError::Io`] if a disk operation fails. The file then still holds the old or the new content in full.
 pub async fn replace_checked(disk: &dyn Disk, path: &str, content: &[u8]) -> Result<(), StorageError> {
     let sealed = Bytes::from(Encoder::new(VERSION).bytes(content).seal());
     let new = format!("{path}.tmp");
@@ -50,8 +50,8 @@ pub async fn replace_checked(disk: &dyn Disk, path: &str, content: &[u8]) -> Res
     disk.sync_dir(dir).await.map_err(io("syncing", dir))
 }
 
-/// Unlinks a file if it is there; durable after the next sync of its directory.
-pub(crate) async fn remove_if_there(disk: &dyn Disk, path: &str) -> Result<(), StorageError> {
+/// Deletes a file if it exists. The deletion is durable after the next sync of the directory.
+pub(crate) async fn remove_if_exists(disk: &dyn Disk, path: &str) -> Result<(), StorageError> {
     match disk.remove(path).await {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(io("removing", path)(error)),
         _ => Ok(()),
@@ -64,7 +64,7 @@ mod tests {
     use crate::disk::SimDisk;
 
     #[tokio::test]
-    async fn a_power_cut_leaves_the_old_content_or_the_new() {
+    async fn replace_is_atomic_across_power_cut() {
         for seed in 0..200 {
             let disk = SimDisk::new(seed);
             replace_checked(&*disk.mount(), "identity", b"old").await.unwrap();
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_flipped_bit_is_refused_and_a_missing_file_is_none() {
+    async fn read_rejects_flipped_bit_and_returns_none_for_missing_file() {
         let disk = SimDisk::new(1);
         assert!(read_checked(&*disk.mount(), "identity").await.unwrap().is_none());
         replace_checked(&*disk.mount(), "identity", b"me").await.unwrap();

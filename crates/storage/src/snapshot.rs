@@ -1,9 +1,12 @@
-//! Snapshot files: the rows of a group as of one entry, in checked frames, durable before anybody hears of them.
+//! Snapshot files. A snapshot holds all rows of a group as of one log entry, and the list of its live blocks.
+//!
+//! A file is a sequence of length-prefixed *frames*, each with its own checksum. It is written under a temporary name
+//! and renamed when it is durable.
 
 use crate::disk::{Disk, DiskFile, unreadable};
 use crate::envelope::{Encoder, Malformed, unseal};
 use crate::error::{StorageError, io};
-use crate::file::remove_if_there;
+use crate::file::remove_if_exists;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::{GroupId, LogId};
 use std::sync::Arc;
@@ -11,34 +14,34 @@ use std::sync::Arc;
 /// The directory of the snapshot files.
 pub(crate) const DIR: &str = "snapshots";
 const VERSION: u8 = 1;
-/// A frame is closed when it has grown to this.
+/// A frame is closed when it reaches this size.
 const FRAME_BYTES: usize = 256 << 10;
-/// Frames are gathered up to this for one write.
+/// Frames are buffered and written when the buffer reaches this size.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// One row of machine state. Opaque here.
+/// One key-value record of state machine state. This crate does not interpret it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
-    /// At most 1 KiB.
+    /// The key, at most 1 KiB.
     pub key: Vec<u8>,
-    /// Any length; rows above 64 KiB are split on disk.
+    /// The value, of any length. The row store splits values above 64 KiB into parts.
     pub value: Vec<u8>,
 }
 
-/// The newest snapshot of a group.
+/// The contents of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredSnapshot {
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub last: LogId,
-    /// What was given with it.
+    /// The opaque data that was stored with the snapshot.
     pub meta: Vec<u8>,
-    /// Every row, in the order in which it was given.
+    /// All rows, in the order in which they were written.
     pub rows: Vec<Row>,
-    /// Entries whose blocks were alive.
+    /// The indexes of the entries whose blocks were live when the snapshot was taken.
     pub live: Vec<u64>,
 }
 
-/// What a frame holds. The numbers are on disk.
+// The kinds of frames. These numbers are part of the on-disk format.
 const HEAD: u8 = 1;
 const ROWS: u8 = 2;
 const LIVE: u8 = 3;
@@ -54,7 +57,7 @@ fn parse(name: &str) -> Option<(GroupId, LogId)> {
     parts.next().is_none().then_some((GroupId::new(group), LogId { term, index }))
 }
 
-/// Snapshot files in the directory, oldest first within a group.
+/// Lists the snapshot files, sorted by group and then from oldest to newest.
 pub(crate) async fn list(disk: &dyn Disk) -> Result<Vec<(GroupId, LogId)>, StorageError> {
     let names = disk.list(DIR).await.map_err(io("listing", DIR))?;
     let mut found: Vec<_> = names.iter().filter_map(|name| parse(name)).collect();
@@ -62,15 +65,15 @@ pub(crate) async fn list(disk: &dyn Disk) -> Result<Vec<(GroupId, LogId)>, Stora
     Ok(found)
 }
 
-/// Appends frames to a file that nobody knows of yet.
-struct Frames {
+/// Appends frames to a temporary snapshot file.
+struct FrameWriter {
     file: Arc<dyn DiskFile>,
     path: String,
     offset: u64,
     buffer: BytesMut,
 }
 
-impl Frames {
+impl FrameWriter {
     async fn put(&mut self, frame: Encoder) -> Result<(), StorageError> {
         let sealed = frame.seal();
         self.buffer.put_u32_le(u32::try_from(sealed.len()).unwrap_or(u32::MAX));
@@ -87,7 +90,7 @@ impl Frames {
     }
 }
 
-/// Writes a snapshot. Durable, under its name, when it returns.
+/// Writes a snapshot file. On return it is durable under its final name.
 pub(crate) async fn write(
     disk: &dyn Disk,
     group: GroupId,
@@ -97,7 +100,7 @@ pub(crate) async fn write(
     let new = format!("{path}.tmp");
     let file = disk.open(&new, true).await.map_err(io("creating", &new))?;
     file.truncate(0).await.map_err(io("emptying", &new))?;
-    let mut frames = Frames { file, path: new.clone(), offset: 0, buffer: BytesMut::new() };
+    let mut frames = FrameWriter { file, path: new.clone(), offset: 0, buffer: BytesMut::new() };
     let head =
         Encoder::new(VERSION).u8(HEAD).u64(group.get()).log_id(Some(snapshot.last)).bytes(&snapshot.meta);
     frames.put(head).await?;
@@ -129,7 +132,7 @@ async fn read(disk: &dyn Disk, group: GroupId, last: LogId) -> Result<StoredSnap
     let file = disk.open(&path, false).await.map_err(io("opening", &path))?;
     let len = file.size().await.map_err(io("measuring", &path))?;
     let mut found = StoredSnapshot { last, meta: Vec::new(), rows: Vec::new(), live: Vec::new() };
-    let (mut offset, mut ended, mut begun) = (0, false, false);
+    let (mut offset, mut has_end, mut has_head) = (0, false, false);
     while offset < len {
         let corrupt = |reason| StorageError::Corrupt { path: path.clone(), offset, reason };
         let head = unreadable::read(&*file, offset, 4).await.map_err(io("reading", &path))?;
@@ -137,24 +140,24 @@ async fn read(disk: &dyn Disk, group: GroupId, last: LogId) -> Result<StoredSnap
             .first_chunk()
             .map(|bytes| u32::from_le_bytes(*bytes))
             .ok_or_else(|| corrupt(Malformed::Length))?;
-        if ended || u64::from(size) > len - offset - 4 {
+        if has_end || u64::from(size) > len - offset - 4 {
             return Err(corrupt(Malformed::Length));
         }
         let frame = unreadable::read(&*file, offset + 4, size as usize).await;
         let frame = frame.map_err(io("reading", &path))?;
-        match take(&mut found, group, &frame).map_err(corrupt)? {
-            HEAD => begun = true,
-            END => ended = true,
+        match decode_frame(&mut found, group, &frame).map_err(corrupt)? {
+            HEAD => has_head = true,
+            END => has_end = true,
             _ => {}
         }
         offset += 4 + u64::from(size);
     }
     let reason = Malformed::Length;
-    if begun && ended { Ok(found) } else { Err(StorageError::Corrupt { path, offset, reason }) }
+    if has_head && has_end { Ok(found) } else { Err(StorageError::Corrupt { path, offset, reason }) }
 }
 
-/// Adds what a frame holds, and says which kind it is.
-fn take(found: &mut StoredSnapshot, group: GroupId, frame: &Bytes) -> Result<u8, Malformed> {
+/// Adds the content of a frame to the snapshot and returns the kind of the frame.
+fn decode_frame(found: &mut StoredSnapshot, group: GroupId, frame: &Bytes) -> Result<u8, Malformed> {
     let mut fields = unseal(frame, VERSION)?;
     let kind = fields.u8()?;
     match kind {
@@ -185,13 +188,13 @@ fn take(found: &mut StoredSnapshot, group: GroupId, frame: &Bytes) -> Result<u8,
     Ok(kind)
 }
 
-/// The newest snapshot of a group that can be read.
+/// Returns the newest snapshot of a group whose file is intact.
 pub(crate) async fn newest(disk: &dyn Disk, group: GroupId) -> Result<Option<StoredSnapshot>, StorageError> {
     for (_, last) in list(disk).await?.into_iter().rev().filter(|(of, _)| *of == group) {
         match read(disk, group, last).await {
             Ok(found) => return Ok(Some(found)),
             Err(StorageError::Corrupt { path, reason, .. }) => {
-                tracing::warn!(path, %reason, "a snapshot cannot be used");
+                tracing::warn!(path, %reason, "skipping a damaged snapshot file");
             }
             Err(error) => return Err(error),
         }
@@ -199,25 +202,25 @@ pub(crate) async fn newest(disk: &dyn Disk, group: GroupId) -> Result<Option<Sto
     Ok(None)
 }
 
-/// Removes a group's snapshots, all of them or all before `keep`.
+/// Deletes a group's snapshots that are older than `keep`, or all of them if `keep` is `None`.
 pub(crate) async fn remove(disk: &dyn Disk, group: GroupId, keep: Option<LogId>) -> Result<(), StorageError> {
     let mut removed = false;
     for (_, last) in list(disk).await?.into_iter().filter(|(of, _)| *of == group) {
         let older = keep.is_none_or(|keep| (last.index, last.term) < (keep.index, keep.term));
         if older {
-            remove_if_there(disk, &path(group, last)).await?;
+            remove_if_exists(disk, &path(group, last)).await?;
             removed = true;
         }
     }
     if removed { disk.sync_dir(DIR).await.map_err(io("syncing", DIR)) } else { Ok(()) }
 }
 
-/// Makes the directory and removes what was cut short.
+/// Creates the snapshot directory and deletes the temporary files of interrupted writes.
 pub(crate) async fn prepare(disk: &dyn Disk) -> Result<(), StorageError> {
     disk.create_dir(DIR).await.map_err(io("creating", DIR))?;
     for name in disk.list(DIR).await.map_err(io("listing", DIR))? {
         if name.ends_with(".tmp") {
-            remove_if_there(disk, &format!("{DIR}/{name}")).await?;
+            remove_if_exists(disk, &format!("{DIR}/{name}")).await?;
         }
     }
     Ok(())
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_power_cut_while_writing_leaves_the_one_before() {
+    async fn power_cut_during_write_keeps_previous_snapshot() {
         for seed in 0..60 {
             let disk = SimDisk::new(seed);
             prepare(&*disk.mount()).await.unwrap();

@@ -1,48 +1,48 @@
-//! Figures for the metrics page.
+//! Storage statistics for the metrics page.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Upper bounds of the buckets of sync latencies, in microseconds; one more bucket holds the rest.
+/// Upper bounds of the sync latency histogram, in microseconds. One additional bucket counts slower syncs.
 pub const SYNC_BUCKETS_US: [u64; 12] =
     [100, 200, 400, 800, 1_600, 3_200, 6_400, 12_800, 25_600, 51_200, 102_400, 1_000_000];
 
-/// What the storage has done and holds, at one moment.
+/// The counters and gauges of the storage at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageStats {
-    /// Bytes of log segments in use, without what was zeroed ahead.
+    /// Bytes of records in the log's segments, excluding pre-filled zeros.
     pub log_bytes: u64,
-    /// Bytes of the log that somebody still needs.
+    /// Bytes of log records that are still needed.
     pub live_bytes: u64,
-    /// Segments in use.
+    /// Number of segments in use.
     pub segments: u64,
-    /// Emptied segments kept for reuse.
+    /// Number of retired segment files that are kept for reuse.
     pub spare_segments: u64,
-    /// Bytes of entries in memory.
-    pub window_bytes: u64,
+    /// Bytes of entries in the in-memory cache.
+    pub cache_bytes: u64,
     /// Bytes waiting to be written.
     pub queued_bytes: u64,
-    /// Group commits: writes with their sync.
+    /// Number of group commits. A group commit is one write of queued records followed by one sync.
     pub syncs: u64,
-    /// Time of all group commits, in microseconds.
+    /// Total duration of all group commits, in microseconds.
     pub sync_us: u64,
-    /// How long the group commit that is being made has taken so far, in microseconds; 0 if there is none.
+    /// Elapsed time of the group commit in progress, in microseconds, or 0 if none is in progress.
     pub syncing_us: u64,
-    /// Group commits per bucket of [`SYNC_BUCKETS_US`], not cumulated.
+    /// Number of group commits in each bucket of [`SYNC_BUCKETS_US`]. The counts are not cumulative.
     pub sync_buckets: [u64; 13],
     /// Bytes written to the log.
     pub written_bytes: u64,
-    /// Of these, bytes that were carried from an old segment.
-    pub carried_bytes: u64,
-    /// Segments given back.
+    /// The part of `written_bytes` that was relocated from old segments.
+    pub relocated_bytes: u64,
+    /// Number of segments that were deleted or turned into spares.
     pub retired_segments: u64,
-    /// Bytes of entries that were read to verify them, in the background.
+    /// Bytes of entries that were read to verify their checksums.
     pub verified_bytes: u64,
-    /// Entries whose bytes on this disk are damaged.
+    /// Number of entries that are currently damaged on this disk.
     pub damaged_entries: u64,
-    /// Damaged entries that were written again.
+    /// Number of damaged entries that were repaired.
     pub repaired_entries: u64,
 }
 
@@ -50,11 +50,11 @@ pub struct StorageStats {
 pub(crate) struct Counters {
     syncs: AtomicU64,
     sync_us: AtomicU64,
-    /// When the group commit began that is being made.
+    /// The start time of the group commit in progress.
     syncing: Mutex<Option<Instant>>,
     buckets: [AtomicU64; 13],
     pub(crate) written: AtomicU64,
-    pub(crate) carried: AtomicU64,
+    pub(crate) relocated: AtomicU64,
     pub(crate) retired: AtomicU64,
     pub(crate) verified: AtomicU64,
     pub(crate) repaired: AtomicU64,
@@ -65,7 +65,7 @@ impl Counters {
         *self.syncing.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
     }
 
-    pub(crate) fn synced(&self, took: Duration, bytes: u64) {
+    pub(crate) fn finish_sync(&self, took: Duration, bytes: u64) {
         *self.syncing.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let us = micros(took);
         let bucket = SYNC_BUCKETS_US.iter().position(|bound| us <= *bound).unwrap_or(SYNC_BUCKETS_US.len());
@@ -77,7 +77,7 @@ impl Counters {
         self.written.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Fills in the counted fields.
+    /// Returns `stats` with the current values of the counters filled in.
     pub(crate) fn read(&self, stats: StorageStats) -> StorageStats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let syncing = *self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -87,7 +87,7 @@ impl Counters {
             sync_us: load(&self.sync_us),
             sync_buckets: std::array::from_fn(|at| self.buckets.get(at).map_or(0, load)),
             written_bytes: load(&self.written),
-            carried_bytes: load(&self.carried),
+            relocated_bytes: load(&self.relocated),
             retired_segments: load(&self.retired),
             verified_bytes: load(&self.verified),
             repaired_entries: load(&self.repaired),

@@ -1,19 +1,19 @@
-//! What the row store keeps in memory; alone in a process, since it is the process that is measured.
+//! Tests the memory use of the row store. This is a separate test binary because it measures the whole process.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use quorate_storage::{Change, SledStore};
 use std::fs;
 
-/// Resident bytes of this process.
+/// Returns the resident memory of this process in bytes.
 fn resident() -> usize {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
     line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
 }
 
-/// A large batch of rows that are each a page: sled replaces a node for each of them.
+/// Each row of the batch fills a page, so sled replaces one node per row.
 #[tokio::test]
-async fn what_was_replaced_does_not_stay() {
+async fn replaced_sled_nodes_are_freed() {
     let dir = tempfile::tempdir().unwrap();
     let store = SledStore::at(dir.path().join("store")).open().await.unwrap();
     let rows = |count: u64| -> Vec<Change> {

@@ -1,5 +1,5 @@
-//! Power cuts of a real file system in the middle of publishes and checkpoints. An ext4 image on a loop device is shut down without
-//! flushing its journal and mounted again. Everything that was confirmed must still be there.
+//! Tests power cuts on a real file system during appends and checkpoints. An ext4 image on a loop device is shut down
+//! without flushing its journal and is then mounted again. All confirmed data must still exist.
 //!
 //! Needs root, loop devices and mkfs.ext4. Without them the test prints why it cannot run, and passes.
 //! `cargo test --workspace --test power_cut -- --cuts 200` cuts the power more often.
@@ -9,7 +9,7 @@
     clippy::expect_used,
     clippy::panic,
     clippy::cast_possible_truncation,
-    reason = "a test says what it expects by failing"
+    reason = "tests fail by panicking"
 )]
 
 mod support;
@@ -23,12 +23,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
-use support::{Dice, block, body, id};
+use support::{Rng, block, body, id};
 
 const GROUPS: u64 = 3;
 /// Power cuts in a full run, and in the default run.
 const CUTS: (u64, u64) = (20, 4);
-/// Rows of a checkpoint of the last group: too many for the store to write them at once.
+/// Number of rows in each checkpoint of the last group. This is more than the store writes in one sled batch.
 const ROWS_MANY: u64 = 40_000;
 const ROWS_FEW: u64 = 40;
 const IMAGE_BYTES: u64 = 512 << 20;
@@ -39,8 +39,8 @@ fn main() -> ExitCode {
         ["write", directory, seed] => run(write(directory.into(), seed.parse().unwrap_or(0))),
         ["verify", directory] => run(verify(directory.into())),
         ["--list", ..] => {}
-        ["--cuts", cuts] => cut(cuts.parse().expect("--cuts takes a number")),
-        _ => cut(if is_full_run() { CUTS.0 } else { CUTS.1 }),
+        ["--cuts", cuts] => run_power_cuts(cuts.parse().expect("--cuts takes a number")),
+        _ => run_power_cuts(if is_full_run() { CUTS.0 } else { CUTS.1 }),
     }
     ExitCode::SUCCESS
 }
@@ -53,11 +53,11 @@ fn run(work: impl Future<Output = ()>) {
 async fn open(directory: &Path) -> Storage {
     let disk = std::sync::Arc::new(OsDisk::open(directory).unwrap());
     let options =
-        StorageOptions { segment_bytes: 4 << 20, window_bytes: 1 << 20, ..StorageOptions::default() };
+        StorageOptions { segment_bytes: 4 << 20, cache_bytes: 1 << 20, ..StorageOptions::default() };
     Storage::open(disk, SledStore::at(directory.join("store")), options).await.unwrap()
 }
 
-/// Publishes and checkpoints until it is killed, and says on standard output what was confirmed.
+/// Appends and checkpoints until the process is killed. Prints each confirmed operation to standard output.
 async fn write(directory: PathBuf, seed: u64) {
     let storage = open(&directory).await;
     let tasks = (0..GROUPS).map(|number| tokio::spawn(write_group(storage.clone(), number, seed)));
@@ -72,23 +72,22 @@ fn rows_of(group: u64) -> u64 {
 
 async fn write_group(storage: Storage, number: u64, seed: u64) {
     let group = storage.group(GroupId::new(number));
-    let mut dice = Dice::new(seed * GROUPS + number);
+    let mut rng = Rng::new(seed * GROUPS + number);
     let mut dropped_to = group.recovered().await.unwrap().applied.map_or(0, |applied| applied.index);
     loop {
         let first = group.last().map_or(0, |last| last.index + 1);
-        let records: Vec<_> =
-            (0..=dice.below(20)).map(|n| block(1, first + n, 100 + dice.len(3000))).collect();
+        let records: Vec<_> = (0..=rng.below(20)).map(|n| block(1, first + n, 100 + rng.len(3000))).collect();
         let last = first + records.len() as u64 - 1;
-        let said = move |result: std::io::Result<()>| {
+        let report = move |result: std::io::Result<()>| {
             if result.is_ok() {
                 println!("log {number} {last}");
             }
         };
-        let Ok(()) = group.append(records, Box::new(said)) else { return };
-        if dice.below(6) == 0 {
+        let Ok(()) = group.append(records, Box::new(report)) else { return };
+        if rng.below(6) == 0 {
             let bytes = if rows_of(number) == ROWS_MANY { 20 } else { 2_000 };
             let rows = (0..rows_of(number)).map(|n| {
-                let value = [last.to_le_bytes().to_vec(), vec![7; dice.len(bytes)]].concat();
+                let value = [last.to_le_bytes().to_vec(), vec![7; rng.len(bytes)]].concat();
                 (n.to_le_bytes().to_vec(), Some(value))
             });
             let rows: Vec<_> = rows.collect();
@@ -101,7 +100,7 @@ async fn write_group(storage: Storage, number: u64, seed: u64) {
             println!("rows {number} {last}");
             dropped_to = last;
         }
-        if dice.below(40) == 0 {
+        if rng.below(40) == 0 {
             let Ok(recovered) = group.recovered().await else { return };
             let Some(applied) = recovered.applied else { continue };
             let Ok(()) = group.write_snapshot(vec![1], applied, recovered.rows).await else { return };
@@ -111,7 +110,7 @@ async fn write_group(storage: Storage, number: u64, seed: u64) {
     }
 }
 
-/// Compares what is there with what was confirmed, which comes on standard input.
+/// Checks the stored data against the confirmed operations, which are read from standard input.
 async fn verify(directory: PathBuf) {
     let mut confirmed: BTreeMap<(String, u64), u64> = BTreeMap::new();
     for line in std::io::stdin().lines() {
@@ -149,9 +148,12 @@ async fn verify(directory: PathBuf) {
             applied >= rows,
             "group {number}: checkpoint {rows:?} was confirmed, the store is at {applied:?}"
         );
-        let whole = |row: &Row| row.value.starts_with(&applied.unwrap_or(0).to_le_bytes());
+        let is_current = |row: &Row| row.value.starts_with(&applied.unwrap_or(0).to_le_bytes());
         assert_eq!(recovered.rows.len() as u64, if applied.is_some() { rows_of(number) } else { 0 });
-        assert!(recovered.rows.iter().all(whole), "group {number}: a checkpoint is there in part");
+        assert!(
+            recovered.rows.iter().all(is_current),
+            "group {number}: a checkpoint was only partly applied"
+        );
         for index in (0..from).step_by(100) {
             let found = group
                 .entry(index)
@@ -204,7 +206,7 @@ impl Image {
         command("umount", &[&self.mount_point().to_string_lossy()])
     }
 
-    /// What a power cut does to a file system: nothing more reaches the disk, the journal in memory neither.
+    /// Simulates a power cut: no further data reaches the disk, including the in-memory journal.
     fn cut_power(&self) -> std::io::Result<()> {
         /// `EXT4_IOC_SHUTDOWN` (include/uapi/linux/ext4.h).
         const SHUTDOWN: rustix::ioctl::Opcode = rustix::ioctl::opcode::read::<u32>(b'X', 125);
@@ -225,7 +227,7 @@ impl Image {
 
 impl Drop for Image {
     fn drop(&mut self) {
-        // Not mounted is as good.
+        // Unmounting fails if the image is not mounted, which is fine.
         drop(self.unmount());
     }
 }
@@ -233,70 +235,70 @@ impl Drop for Image {
 fn command(program: &str, arguments: &[&str]) -> Result<(), String> {
     let output =
         Command::new(program).args(arguments).output().map_err(|error| format!("{program}: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(()) } else { Err(format!("{program}: {}", said.trim())) }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() { Ok(()) } else { Err(format!("{program}: {}", stderr.trim())) }
 }
 
-fn cut(cuts: u64) {
+fn run_power_cuts(cuts: u64) {
     let image = match Image::create() {
         Ok(image) => image,
         Err(reason) => return println!("skipped: no ext4 image can be mounted here ({reason})"),
     };
-    let mut claims: Vec<String> = Vec::new();
-    let mut dice = Dice::new(1);
+    let mut confirms: Vec<String> = Vec::new();
+    let mut rng = Rng::new(1);
     for round in 0..cuts {
-        // From the growth of a fresh directory on, to segments in reuse.
-        let lines = 10 + dice.below(if round % 2 == 0 { 100 } else { 1500 });
-        let pause = Duration::from_millis(dice.below(1_000));
-        if let Err(error) = write_and_cut(&image, round, lines, pause, &mut claims) {
+        // Alternate short and long runs, to cover both a growing directory and reused segments.
+        let lines = 10 + rng.below(if round % 2 == 0 { 100 } else { 1500 });
+        let pause = Duration::from_millis(rng.below(1_000));
+        if let Err(error) = write_and_cut(&image, round, lines, pause, &mut confirms) {
             assert!(round == 0, "round {round}: {error}");
             return println!("skipped: the file system cannot be shut down here ({error})");
         }
         image.unmount().unwrap();
         image.mount().unwrap();
-        check(&image, round, &claims);
+        check(&image, round, &confirms);
     }
-    println!("{cuts} power cuts, {} confirms, nothing confirmed is missing", claims.len());
+    println!("{cuts} power cuts, {} confirms, no confirmed data is missing", confirms.len());
 }
 
-#[expect(clippy::disallowed_methods, reason = "power is cut at any time, not when something is so")]
+#[expect(clippy::disallowed_methods, reason = "the sleep picks a random moment, it awaits no condition")]
 fn write_and_cut(
     image: &Image,
     round: u64,
     lines: u64,
     pause: Duration,
-    claims: &mut Vec<String>,
+    confirms: &mut Vec<String>,
 ) -> std::io::Result<()> {
     let mut writer = Command::new(std::env::current_exe()?)
         .args(["write", &image.data().to_string_lossy(), &round.to_string()])
         .stdout(Stdio::piped())
         .spawn()?;
-    let said = BufReader::new(writer.stdout.take().unwrap()).lines();
-    let mut left = lines;
+    let output = BufReader::new(writer.stdout.take().unwrap()).lines();
+    let mut remaining = lines;
     let mut result = Ok(());
-    for line in said {
-        // What it says after the cut counts as well: it was synced before.
-        claims.extend(line);
-        left = left.saturating_sub(1);
-        if left == 0 && result.is_ok() {
-            left = u64::MAX;
-            // While many rows are written nothing may be said for long.
+    for line in output {
+        // Lines that arrive after the cut also count, because their data was synced before it.
+        confirms.extend(line);
+        remaining = remaining.saturating_sub(1);
+        if remaining == 0 && result.is_ok() {
+            remaining = u64::MAX;
+            // Add a random delay so that the cut can also hit a large checkpoint, during which nothing is printed.
             std::thread::sleep(pause);
             result = image.cut_power();
             writer.kill()?;
         }
     }
     let _killed = writer.wait()?;
-    assert!(left > lines, "round {round}: the writer ended by itself");
+    assert!(remaining > lines, "round {round}: the writer exited before the power cut");
     result
 }
 
-fn check(image: &Image, round: u64, claims: &[String]) {
+fn check(image: &Image, round: u64, confirms: &[String]) {
     let mut verifier = Command::new(std::env::current_exe().unwrap())
         .args(["verify", &image.data().to_string_lossy()])
         .stdin(Stdio::piped())
         .spawn()
         .unwrap();
-    verifier.stdin.take().unwrap().write_all(claims.join("\n").as_bytes()).unwrap();
-    assert!(verifier.wait().unwrap().success(), "round {round}: something confirmed is missing");
+    verifier.stdin.take().unwrap().write_all(confirms.join("\n").as_bytes()).unwrap();
+    assert!(verifier.wait().unwrap().success(), "round {round}: confirmed data is missing");
 }

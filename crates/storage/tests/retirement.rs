@@ -1,11 +1,12 @@
-//! Disk space comes back, what is needed stays readable wherever it is carried, and the order of the steps holds.
+//! Tests of space reclamation. Segments without live entries are *retired* (deleted or reused), live entries stay
+//! readable when they are *relocated* to a newer segment, and a power cut between the steps loses nothing.
 
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
     clippy::cast_possible_truncation,
-    reason = "a test says what it expects by failing"
+    reason = "tests fail by panicking"
 )]
 
 mod support;
@@ -15,15 +16,17 @@ use quorate_storage::{Checkpoint, GroupStorage, SimDisk, SimStore, Storage, Stor
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use support::{GROUP, Machine, all, append, appending, block, body, entry, eventually, id, small};
+use support::{
+    GROUP, Host, append, block, body, entry, eventually, id, read_all, small_options, start_append,
+};
 
 async fn checkpoint(group: &GroupStorage, applied: u64, dropped: Vec<u64>) {
     let applied = id(1, applied);
     group.checkpoint(Checkpoint { applied, meta: Vec::new(), rows: Vec::new(), dropped }).await.unwrap();
 }
 
-/// Entries of 400 bytes, purged and dropped ten at a time except every hundredth block.
-async fn turn_over(storage: &Storage, from: u64, count: u64) {
+/// Appends entries of 400 bytes, ten at a time, and purges them. Drops all their blocks except every hundredth.
+async fn append_and_purge(storage: &Storage, from: u64, count: u64) {
     let group = storage.group(GROUP);
     for first in (from..from + count).step_by(10) {
         let indices = first..first + 10;
@@ -34,20 +37,20 @@ async fn turn_over(storage: &Storage, from: u64, count: u64) {
 }
 
 #[tokio::test]
-async fn an_unsettled_block_pins_itself_and_not_the_log() {
-    for machine in [Machine::real(), Machine::simulated(3)] {
-        let mut storage = machine.start(&small()).await;
+async fn live_block_does_not_pin_rest_of_log() {
+    for host in [Host::real(), Host::simulated(3)] {
+        let mut storage = host.start(&small_options()).await;
         for round in 0..3 {
-            turn_over(&storage, round * 2000, 2000).await;
-            // 800 kB were written in 49 segments; 20 blocks of them, 8 kB, are alive.
-            eventually("segments are given back", || storage.stats().segments <= 12).await;
-            assert!(storage.stats().carried_bytes > 0);
+            append_and_purge(&storage, round * 2000, 2000).await;
+            // Each round writes 800 kB in 49 segments, of which only 20 blocks (8 kB) stay live.
+            eventually("segments are retired", || storage.stats().segments <= 12).await;
+            assert!(storage.stats().relocated_bytes > 0);
             let group = storage.group(GROUP);
             for index in (0..(round + 1) * 2000).step_by(100) {
                 assert_eq!(group.entry(index).await.unwrap(), Some(body(1, index, 400)), "{index}");
             }
             assert_eq!(group.entry(101).await.unwrap(), None);
-            storage = machine.restart(storage, &small()).await;
+            storage = host.restart(storage, &small_options()).await;
             let group = storage.group(GROUP);
             let held: Vec<u64> = group.held_blocks(u64::MAX).into_iter().map(|(index, _)| index).collect();
             assert_eq!(held, (0..(round + 1) * 2000).step_by(100).collect::<Vec<_>>());
@@ -60,28 +63,28 @@ async fn an_unsettled_block_pins_itself_and_not_the_log() {
 }
 
 #[tokio::test]
-async fn disk_space_comes_back_when_everything_is_dropped() {
-    let machine = Machine::simulated(4);
-    let options = StorageOptions { spare_segments: 1, ..small() };
-    let storage = machine.start(&options).await;
+async fn disk_space_is_reclaimed_when_all_blocks_are_dropped() {
+    let host = Host::simulated(4);
+    let options = StorageOptions { spare_segments: 1, ..small_options() };
+    let storage = host.start(&options).await;
     let group = storage.group(GROUP);
-    let Machine::Simulated(disk, _) = &machine else { unreachable!() };
+    let Host::Simulated(disk, _) = &host else { unreachable!() };
     append(&group, (0..1000).map(|index| block(1, index, 1000)).collect()).await.unwrap();
     let full = disk.used_bytes();
     assert!(full > 1_000_000);
     checkpoint(&group, 999, Vec::new()).await;
     group.purge(id(1, 999)).await.unwrap();
-    eventually("nothing is given back yet", || storage.stats().segments > 50).await;
+    eventually("no segment is retired yet", || storage.stats().segments > 50).await;
     checkpoint(&group, 999, (0..1000).collect()).await;
-    eventually("all but the active and the spare segment are given back", || {
+    eventually("only the active segment and a spare remain", || {
         storage.stats().segments <= 1 && disk.used_bytes() < 40 << 10
     })
     .await;
 }
 
-/// The indices of all full segments, by name.
-async fn indices(machine: &Machine) -> BTreeMap<String, Bytes> {
-    let (disk, _) = machine.mount();
+/// Returns the contents of all segment index files, by name.
+async fn indices(host: &Host) -> BTreeMap<String, Bytes> {
+    let (disk, _) = host.mount();
     let mut found = BTreeMap::new();
     for name in disk.list("log").await.unwrap().into_iter().filter(|name| name.ends_with(".idx")) {
         let file = disk.open(&format!("log/{name}"), false).await.unwrap();
@@ -92,9 +95,9 @@ async fn indices(machine: &Machine) -> BTreeMap<String, Bytes> {
 }
 
 #[tokio::test]
-async fn an_index_that_the_writer_listed_is_the_one_that_reading_the_segment_gives() {
-    let machine = Machine::simulated(6);
-    let storage = machine.start(&small()).await;
+async fn index_from_writer_equals_index_from_scan() {
+    let host = Host::simulated(6);
+    let storage = host.start(&small_options()).await;
     let (group, other) = (storage.group(GROUP), storage.group(GroupId::new(8)));
     for index in 0..200 {
         append(&group, vec![block(1, index, 400)]).await.unwrap();
@@ -104,68 +107,68 @@ async fn an_index_that_the_writer_listed_is_the_one_that_reading_the_segment_giv
         }
     }
     storage.close().await;
-    let listed = indices(&machine).await;
+    let listed = indices(&host).await;
     assert!(listed.len() > 4, "{}", listed.len());
-    let (disk, _) = machine.mount();
+    let (disk, _) = host.mount();
     for name in listed.keys() {
         disk.remove(&format!("log/{name}")).await.unwrap();
     }
     disk.sync_dir("log").await.unwrap();
-    let storage = machine.start(&small()).await;
+    let storage = host.start(&small_options()).await;
     let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
-    while indices(&machine).await.len() < listed.len() {
-        assert!(tokio::time::Instant::now() < deadline, "the segments are indexed anew");
+    while indices(&host).await.len() < listed.len() {
+        assert!(tokio::time::Instant::now() < deadline, "the segments were not indexed again");
     }
     storage.close().await;
-    assert_eq!(indices(&machine).await, listed);
+    assert_eq!(indices(&host).await, listed);
 }
 
 #[tokio::test]
-async fn segments_that_were_filled_by_large_writes_are_used_again() {
-    let machine = Machine::simulated(7);
-    let options = small();
-    let storage = machine.start(&options).await;
-    let Machine::Simulated(disk, _) = &machine else { unreachable!() };
+async fn segments_filled_by_large_writes_are_reused() {
+    let host = Host::simulated(7);
+    let options = small_options();
+    let storage = host.start(&options).await;
+    let Host::Simulated(disk, _) = &host else { unreachable!() };
     let mut most = 0;
     for first in (0..600).step_by(6) {
         let group = storage.group(GROUP);
-        // Each is larger than what zeros are written ahead of.
+        // Each entry is a large write, for which the segment is not pre-filled with zeros.
         append(&group, (first..first + 6).map(|index| block(1, index, 5_000)).collect()).await.unwrap();
         checkpoint(&group, first + 5, (first..first + 6).collect()).await;
         group.purge(id(1, first + 5)).await.unwrap();
-        eventually("segments are given back", || storage.stats().segments <= 2).await;
+        eventually("segments are retired", || storage.stats().segments <= 2).await;
         most = most.max(disk.used_bytes());
     }
     assert!(most < 6 * options.segment_bytes, "{most}");
-    let (mounted, _) = machine.mount();
+    let (mounted, _) = host.mount();
     let names = mounted.list("log").await.unwrap();
     assert!(names.iter().any(|name| name.starts_with("spare")), "{names:?}");
 }
 
 #[tokio::test]
 async fn the_log_of_an_idle_group_does_not_hold_segments() {
-    let machine = Machine::simulated(5);
-    let storage = machine.start(&small()).await;
+    let host = Host::simulated(5);
+    let storage = host.start(&small_options()).await;
     let idle = storage.group(GroupId::new(1));
     idle.save_vote(vec![9; 30]).await.unwrap();
     append(&idle, (0..5).map(|index| entry(1, index, 100)).collect()).await.unwrap();
-    turn_over(&storage, 0, 1000).await;
-    eventually("segments are given back", || storage.stats().segments <= 8).await;
-    let storage = machine.restart(storage, &small()).await;
+    append_and_purge(&storage, 0, 1000).await;
+    eventually("segments are retired", || storage.stats().segments <= 8).await;
+    let storage = host.restart(storage, &small_options()).await;
     let idle = storage.group(GroupId::new(1));
     assert_eq!(idle.vote(), Some(vec![9; 30]));
-    assert_eq!(all(&idle).await, (0..5).map(|index| entry(1, index, 100)).collect::<Vec<_>>());
-    // Carried entries can still be truncated.
+    assert_eq!(read_all(&idle).await, (0..5).map(|index| entry(1, index, 100)).collect::<Vec<_>>());
+    // Relocated entries can still be truncated.
     idle.truncate_after(Some(1)).await.unwrap();
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     assert_eq!(storage.group(GroupId::new(1)).last(), Some(id(1, 1)));
 }
 
 #[tokio::test]
-async fn blocks_are_readable_while_they_are_carried() {
-    let machine = Machine::real();
-    let options = StorageOptions { window_bytes: 0, ..small() };
-    let storage = machine.start(&options).await;
+async fn blocks_are_readable_during_relocation() {
+    let host = Host::real();
+    let options = StorageOptions { cache_bytes: 0, ..small_options() };
+    let storage = host.start(&options).await;
     append(&storage.group(GROUP), (0..10).map(|index| block(1, index, 400)).collect()).await.unwrap();
     checkpoint(&storage.group(GROUP), 9, (1..10).collect()).await;
     let reader = {
@@ -179,16 +182,16 @@ async fn blocks_are_readable_while_they_are_carried() {
             reads
         })
     };
-    turn_over(&storage, 10, 2990).await;
+    append_and_purge(&storage, 10, 2990).await;
     assert!(reader.await.unwrap() > 0);
-    assert!(storage.stats().carried_bytes > 0);
+    assert!(storage.stats().relocated_bytes > 0);
 }
 
 #[tokio::test]
 async fn an_idle_storage_is_small_and_starts_at_once() {
-    let machine = Machine::real();
+    let host = Host::real();
     let began = tokio::time::Instant::now();
-    let storage = machine.start(&StorageOptions::default()).await;
+    let storage = host.start(&StorageOptions::default()).await;
     storage.group(GROUP).save_vote(vec![1]).await.unwrap();
     assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
     assert!(storage.stats().log_bytes < 10_000);
@@ -196,7 +199,7 @@ async fn an_idle_storage_is_small_and_starts_at_once() {
 }
 
 async fn open(disk: &SimDisk, store: &SimStore) -> Storage {
-    Storage::open(disk.mount(), store.mount(), small()).await.unwrap()
+    Storage::open(disk.mount(), store.mount(), small_options()).await.unwrap()
 }
 
 /// Cuts the power and starts again.
@@ -207,7 +210,7 @@ async fn reopen(disk: &SimDisk, store: &SimStore) -> Storage {
     open(disk, store).await
 }
 
-/// A vote in a segment that nothing else keeps and that has no room for an entry of 12 kB.
+/// Saves a vote in a segment that has no live entries and no space left for an entry of 12 kB.
 async fn vote_in_an_empty_segment(disk: &SimDisk, store: &SimStore, vote: &[u8]) -> Storage {
     let storage = open(disk, store).await;
     let group = storage.group(GROUP);
@@ -218,14 +221,14 @@ async fn vote_in_an_empty_segment(disk: &SimDisk, store: &SimStore, vote: &[u8])
 }
 
 #[tokio::test]
-async fn a_full_segment_stays_until_the_next_one_says_what_it_says() {
+async fn sealed_segment_is_kept_until_next_segment_has_its_metadata() {
     for cut in [true, false] {
         let (disk, store) = (SimDisk::new(3), SimStore::new(3));
         let mut storage = vote_in_an_empty_segment(&disk, &store, &[9]).await;
         disk.stall_commits(true);
-        let next = appending(&storage.group(GROUP), vec![entry(2, 0, 12_000)]);
+        let next = start_append(&storage.group(GROUP), vec![entry(2, 0, 12_000)]);
         let begun = || disk.files().iter().any(|(path, ..)| path.contains("0002-"));
-        eventually("the next segment is there", begun).await;
+        eventually("the next segment exists", begun).await;
         for _ in 0..200 {
             tokio::task::yield_now().await;
         }
@@ -234,17 +237,17 @@ async fn a_full_segment_stays_until_the_next_one_says_what_it_says() {
         } else {
             disk.stall_commits(false);
             next.await.unwrap().unwrap();
-            eventually("the full segment is given back", || storage.stats().segments == 1).await;
+            eventually("the full segment is retired", || storage.stats().segments == 1).await;
             storage = reopen(&disk, &store).await;
-            assert_eq!(all(&storage.group(GROUP)).await, [entry(2, 0, 12_000)]);
+            assert_eq!(read_all(&storage.group(GROUP)).await, [entry(2, 0, 12_000)]);
         }
         assert_eq!(storage.group(GROUP).vote(), Some(vec![9]), "cut: {cut}");
     }
 }
 
 #[tokio::test]
-async fn a_segment_whose_first_write_was_torn_does_not_stand_for_the_ones_before() {
-    // Of more than one sector, so that a tear can leave the head of the segment without it.
+async fn vote_survives_torn_first_write_of_next_segment() {
+    // The vote spans several sectors, so a torn write can keep the segment's header and lose the vote.
     let vote = vec![9; 1500];
     for seed in 0..60 {
         for operations in 0..8 {
@@ -267,12 +270,12 @@ async fn a_segment_whose_first_write_was_torn_does_not_stand_for_the_ones_before
 }
 
 #[tokio::test]
-async fn a_segment_that_was_full_and_is_written_again_is_not_damaged() {
+async fn indexed_segment_that_becomes_active_again_is_not_damaged() {
     let (disk, store) = (SimDisk::new(3), SimStore::new(3));
     let storage = open(&disk, &store).await;
     append(&storage.group(GROUP), (0..10).map(|index| entry(1, index, 1000)).collect()).await.unwrap();
     disk.stall_commits(true);
-    drop(appending(&storage.group(GROUP), vec![entry(1, 10, 12_000)]));
+    drop(start_append(&storage.group(GROUP), vec![entry(1, 10, 12_000)]));
     let indexed = || disk.files().iter().any(|(path, ..)| path.ends_with(".idx"));
     eventually("the full segment has an index", indexed).await;
     for _ in 0..20 {
@@ -283,15 +286,15 @@ async fn a_segment_that_was_full_and_is_written_again_is_not_damaged() {
     assert_eq!(group.last(), Some(id(1, 9)), "the next segment was never written");
     append(&group, vec![entry(1, 10, 10)]).await.unwrap();
     append(&group, vec![entry(1, 11, 12_000)]).await.unwrap();
-    // Before the keeper has come to write the index anew.
+    // Crash before the maintenance task has rewritten the index.
     let storage = reopen(&disk, &store).await;
-    assert_eq!(all(&storage.group(GROUP)).await.len(), 12);
+    assert_eq!(read_all(&storage.group(GROUP)).await.len(), 12);
 }
 
 #[tokio::test]
-async fn a_removed_group_does_not_come_back_when_the_record_of_its_removal_is_given_back() {
-    let machine = Machine::simulated(6);
-    let storage = machine.start(&small()).await;
+async fn removed_group_stays_removed_after_its_removal_record_is_retired() {
+    let host = Host::simulated(6);
+    let storage = host.start(&small_options()).await;
     let (removed, stays) = (storage.group(GroupId::new(1)), storage.group(GROUP));
     append(&removed, (0..3).map(|index| entry(1, index, 100)).collect()).await.unwrap();
     for index in 0..40 {
@@ -303,28 +306,28 @@ async fn a_removed_group_does_not_come_back_when_the_record_of_its_removal_is_gi
     }
     checkpoint(&stays, 39, (12..40).collect()).await;
     stays.purge(id(1, 39)).await.unwrap();
-    eventually("the segment of the removal is given back", || storage.stats().segments == 2).await;
-    let storage = machine.restart(storage, &small()).await;
+    eventually("the segment with the removal record is retired", || storage.stats().segments == 2).await;
+    let storage = host.restart(storage, &small_options()).await;
     assert_eq!(storage.groups(), [GROUP]);
 }
 
 #[tokio::test]
-async fn blocks_of_a_transfer_that_was_given_up_go_when_the_log_has_passed_them() {
-    let machine = Machine::simulated(7);
-    let mut storage = machine.start(&small()).await;
+async fn blocks_of_abandoned_transfer_are_released_once_log_passes_them() {
+    let host = Host::simulated(7);
+    let mut storage = host.start(&small_options()).await;
     for index in 0..60 {
-        storage.group(GROUP).take_block(id(1, index), body(1, index, 400)).unwrap();
+        storage.group(GROUP).receive_block(id(1, index), body(1, index, 400)).unwrap();
     }
     append(&storage.group(GROUP), (0..80).map(|index| block(1, index, 400)).collect()).await.unwrap();
     for _ in 0..2 {
         let group = storage.group(GROUP);
-        // Not those that a transfer may still need.
-        group.take_block(id(1, 90), body(1, 90, 400)).unwrap();
+        // This block is ahead of the log and must be kept, because a transfer may still need it.
+        group.receive_block(id(1, 90), body(1, 90, 400)).unwrap();
         checkpoint(&group, 79, (0..80).collect()).await;
         group.purge(id(1, 79)).await.unwrap();
         assert_eq!(group.held_blocks(u64::MAX).into_iter().map(|(index, _)| index).collect::<Vec<_>>(), [90]);
-        eventually("only the last is needed", || storage.stats().live_bytes == 448).await;
-        eventually("their segments are given back", || storage.stats().segments <= 4).await;
-        storage = machine.restart(storage, &small()).await;
+        eventually("only block 90 is live", || storage.stats().live_bytes == 448).await;
+        eventually("the other segments are retired", || storage.stats().segments <= 4).await;
+        storage = host.restart(storage, &small_options()).await;
     }
 }

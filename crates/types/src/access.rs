@@ -1,4 +1,4 @@
-//! Who may do what.
+//! User names and permissions, the basic types of access control.
 
 use crate::text;
 use serde::{Deserialize, Serialize};
@@ -7,24 +7,24 @@ use std::fmt;
 use std::sync::Arc;
 use thiserror::Error;
 
-/// What a role permits. New ones are added at the end: they are stored by their place.
+/// An action that a role can permit. Add new variants at the end, because the variant index is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Permission {
-    /// To publish to a topic.
+    /// Publish to a topic.
     Publish,
-    /// To read a topic; to consume from a subscription, and to look into it.
+    /// Read a topic, and consume from or inspect a subscription.
     Consume,
-    /// To create, change and delete topics, subscriptions and bindings, and to purge, seek and cancel.
+    /// Create, change and delete topics, subscriptions and bindings; purge, seek and cancel.
     Configure,
-    /// To create and delete namespaces; with all of them, to administer the cluster, its users and roles.
+    /// Create and delete namespaces. If granted for all namespaces, also administer the cluster, its users and roles.
     Administer,
 }
 
 impl Permission {
-    /// All of them.
+    /// All permissions.
     pub const ALL: [Self; 4] = [Self::Publish, Self::Consume, Self::Configure, Self::Administer];
 
-    /// As people write it.
+    /// Returns the name that users type.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -35,7 +35,7 @@ impl Permission {
         }
     }
 
-    /// Reads what [`Self::as_str`] wrote.
+    /// Parses a name returned by [`Self::as_str`].
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|permission| permission.as_str() == text)
@@ -48,23 +48,23 @@ impl fmt::Display for Permission {
     }
 }
 
-/// Long enough for any address of mail, and for what identity providers call a subject.
+/// Long enough for any email address, and for the subject claim of an identity provider.
 const USER_BYTES_MAX: usize = 254;
 
-/// Not the name of a user.
+/// The text is not a valid user name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "{name:?} is not the name of a user: give 1 to {USER_BYTES_MAX} letters, digits and characters of . _ - @ + | / ="
+    "{name:?} is not a valid user name: use 1 to {USER_BYTES_MAX} letters, digits or the characters . _ - @ + | / ="
 )]
 pub struct UserNameError {
-    /// As given.
+    /// The invalid name, truncated to the maximum length.
     pub name: String,
 }
 
-/// Who asks.
+/// The name of a user.
 ///
-/// 1 to 254 bytes of ASCII letters, digits and `. _ - @ + | / =`: addresses of mail and subjects of tokens are names, and no name
-/// has a colon, which ends it in a header. Cheap to clone.
+/// 1 to 254 ASCII letters, digits and `. _ - @ + | / =`, so that email addresses and token subjects are valid names. A
+/// colon is not allowed, because it ends the name in an authorization header. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UserName(Arc<str>);
 
@@ -75,7 +75,7 @@ impl UserName {
     /// Checks and wraps a name.
     ///
     /// # Errors
-    /// [`UserNameError`] when it is empty, too long, or has a character outside the set.
+    /// [`UserNameError`] if the name is empty, too long, or contains an invalid character.
     pub fn parse(name: &str) -> Result<Self, UserNameError> {
         let allowed = |c: char| c.is_ascii_alphanumeric() || "._-@+|/=".contains(c);
         if name.is_empty() || name.len() > USER_BYTES_MAX || !name.chars().all(allowed) {
@@ -93,7 +93,7 @@ impl UserName {
 
 text::checked!(UserName, UserNameError);
 
-/// Users are found by their name's text.
+/// Allows map lookups by `&str`.
 impl Borrow<str> for UserName {
     fn borrow(&self) -> &str {
         &self.0
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_users_may_be_addresses_and_have_no_colon() {
+    fn user_name_allows_email_addresses_but_no_colon() {
         for good in ["ann", "ann@example.com", "auth0|5f7c8", "spiffe=a/b", "1"] {
             assert_eq!(UserName::parse(good).map(|n| n.to_string()), Ok(good.to_owned()));
         }
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn permissions_are_read_as_they_are_written() {
+    fn permission_names_round_trip() {
         for permission in Permission::ALL {
             assert_eq!(Permission::from_text(permission.as_str()), Some(permission));
         }

@@ -1,42 +1,44 @@
-//! Subjects and the filters that select them: dot-separated words as in AMQP 0-9-1 §3.1.3.3 (topic
-//! exchange): `*` stands for exactly one word, `#` for any number of words, none included.
+//! Subjects, and the filters that select them.
+//!
+//! A subject is the routing key of a message: words separated by dots. A filter is a pattern over subjects, as in the
+//! topic exchange of AMQP 0-9-1 §3.1.3.3: `*` matches exactly one word, and `#` matches zero or more words.
 
 use crate::text;
 use smol_str::SmolStr;
 use thiserror::Error;
 
-/// AMQP's short string, and what fits a metric label or a log line.
+/// Maximum length of a subject or filter. Equal to AMQP's short string, and short enough for a metric label.
 const BYTES_MAX: usize = 255;
 
 /// Why a subject or a filter was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FilterError {
-    /// Longer than the limit.
+    /// The text is longer than the limit.
     #[error("the {kind} is {bytes} bytes long; the limit is {bytes_max}")]
     TooLong {
         /// "subject" or "filter".
         kind: &'static str,
-        /// Its length.
+        /// Length of the text in bytes.
         bytes: usize,
-        /// The limit.
+        /// Maximum length in bytes.
         bytes_max: usize,
     },
-    /// A control character.
-    #[error("the {kind} {text:?} has a control character: use printable text")]
-    Control {
+    /// The text contains a control character.
+    #[error("the {kind} {text:?} contains a control character: use printable text")]
+    ControlCharacter {
         /// "subject" or "filter".
         kind: &'static str,
-        /// As given.
+        /// The invalid text.
         text: String,
     },
-    /// `*` or `#` inside a word.
+    /// A word contains `*` or `#` together with other characters.
     #[error(
-        "the filter {filter:?} has {word:?}: '*' and '#' stand for whole words, as in 'orders.*.packed' or 'orders.#'"
+        "the filter {filter:?} contains {word:?}: '*' and '#' must be whole words, as in 'orders.*.packed' or 'orders.#'"
     )]
     PartialWildcard {
-        /// As given.
+        /// The invalid filter.
         filter: String,
-        /// The word that mixes.
+        /// The word that contains the wildcard.
         word: String,
     },
 }
@@ -46,7 +48,7 @@ fn check(kind: &'static str, text: &str) -> Result<(), FilterError> {
         return Err(FilterError::TooLong { kind, bytes: text.len(), bytes_max: BYTES_MAX });
     }
     if text.chars().any(char::is_control) {
-        return Err(FilterError::Control { kind, text: text.to_owned() });
+        return Err(FilterError::ControlCharacter { kind, text: text.to_owned() });
     }
     Ok(())
 }
@@ -65,7 +67,7 @@ impl Subject {
         Ok(Self(subject.into()))
     }
 
-    /// Checks a subject that stays where it is.
+    /// Validates a subject without copying it.
     ///
     /// # Errors
     /// As [`Self::parse`].
@@ -111,14 +113,16 @@ impl Filter {
         &self.0
     }
 
-    /// Whether it matches every subject, so that nothing need be compared.
+    /// Returns whether the filter is `#`, so that callers can skip matching.
     #[must_use]
     pub fn matches_all(&self) -> bool {
         &*self.0 == Self::ALL
     }
 
-    /// Whether the subject is selected. Runs in O(words of filter × words of subject), without allocation:
-    /// a `#` remembers where it began, and on a mismatch the newest `#` takes one more word.
+    /// Returns whether the filter matches `subject`.
+    ///
+    /// Takes O(words of filter × words of subject) and does not allocate. On a mismatch the search backtracks to the
+    /// most recent `#`, which then consumes one more word.
     #[must_use]
     pub fn matches(&self, subject: &str) -> bool {
         let (filter, subject) = (Words::new(&self.0), Words::new(subject));
@@ -153,7 +157,7 @@ pub fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split('.').filter(move |_| !text.is_empty())
 }
 
-/// The words that are left; `None` when the last one is taken. The empty text has no words.
+/// A cursor over the remaining words of a text; `None` after the last word. The empty text has no words.
 #[derive(Clone, Copy)]
 struct Words<'a>(Option<&'a str>);
 
@@ -180,7 +184,7 @@ mod tests {
         Filter::parse(filter).unwrap().matches(Subject::parse(subject).unwrap().as_str())
     }
 
-    /// The definition, by recursion: what the loop above must agree with.
+    /// Recursive reference implementation of [`Filter::matches`].
     fn model(f: &[&str], s: &[&str]) -> bool {
         match (f.first(), s.first()) {
             (None, None) => true,
@@ -191,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn star_is_one_word_and_hash_is_any_number() {
+    fn star_matches_one_word_and_hash_matches_any_number() {
         assert!(matches("orders.*.packed", "orders.7.packed"));
         assert!(!matches("orders.*.packed", "orders.packed"));
         assert!(!matches("orders.*", "orders.7.packed"));
@@ -207,16 +211,16 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_inside_a_word_is_refused() {
+    fn invalid_filters_and_subjects_are_refused() {
         assert!(matches!(Filter::parse("orders.a*"), Err(FilterError::PartialWildcard { .. })));
         assert!(matches!(Filter::parse("orders.##"), Err(FilterError::PartialWildcard { .. })));
         assert!(matches!(Filter::parse(&"x".repeat(256)), Err(FilterError::TooLong { .. })));
-        assert!(matches!(Subject::parse("a\n"), Err(FilterError::Control { .. })));
+        assert!(matches!(Subject::parse("a\n"), Err(FilterError::ControlCharacter { .. })));
     }
 
     proptest! {
         #[test]
-        fn matching_agrees_with_its_definition(
+        fn matching_agrees_with_the_reference_implementation(
             f in prop::collection::vec(prop::sample::select(vec!["a", "b", "*", "#"]), 0..7),
             s in prop::collection::vec(prop::sample::select(vec!["a", "b"]), 0..9),
         ) {

@@ -1,20 +1,24 @@
-//! Fuzz targets of this crate's decoders: see docs/fuzzing.md.
+//! Fuzz targets of this crate's decoders: see docs/development/fuzzing.md.
 
 use crate::{
     ClusterId, Filter, HeaderMatch, MarkName, NamespaceName, Permission, ProducerName, Reason, RoleName,
     Selector, Shards, Subject, SubscriptionName, TopicName, TraceParent, UserName,
 };
-use quorate_fuzz::{Seen, Source, run};
+use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
 
-/// What is read from a text is written as that text.
-fn comes_back<T: Display + Debug, E>(text: &str, seen: &Seen, parse: impl Fn(&str) -> Result<T, E>) {
+/// Asserts that a text that parses is displayed as the same text.
+fn assert_round_trip<T: Display + Debug, E>(
+    text: &str,
+    seen: &InputStats,
+    parse: impl Fn(&str) -> Result<T, E>,
+) {
     let read = parse(text);
     if let Ok(read) = &read {
         assert_eq!(read.to_string(), text);
-        seen.valid();
+        seen.count_valid();
     }
-    seen.damaged(read.is_ok());
+    seen.count_damaged(read.is_ok());
 }
 
 #[test]
@@ -26,20 +30,20 @@ fn fuzz_names() {
         }
         let text = &String::from_utf8_lossy(&bytes);
         match source.byte() % 9 {
-            0 => comes_back(text, seen, NamespaceName::parse),
-            1 => comes_back(text, seen, TopicName::parse),
-            2 => comes_back(text, seen, SubscriptionName::parse),
-            3 => comes_back(text, seen, MarkName::parse),
-            4 => comes_back(text, seen, ProducerName::parse),
-            5 => comes_back(text, seen, RoleName::parse),
-            6 => comes_back(text, seen, UserName::parse),
-            7 => comes_back(text, seen, Subject::parse),
-            _ => comes_back(text, seen, Filter::parse),
+            0 => assert_round_trip(text, seen, NamespaceName::parse),
+            1 => assert_round_trip(text, seen, TopicName::parse),
+            2 => assert_round_trip(text, seen, SubscriptionName::parse),
+            3 => assert_round_trip(text, seen, MarkName::parse),
+            4 => assert_round_trip(text, seen, ProducerName::parse),
+            5 => assert_round_trip(text, seen, RoleName::parse),
+            6 => assert_round_trip(text, seen, UserName::parse),
+            7 => assert_round_trip(text, seen, Subject::parse),
+            _ => assert_round_trip(text, seen, Filter::parse),
         }
         let (reason, permission) = (Reason::from_code(text), Permission::from_text(text));
         assert!(reason.is_none_or(|reason| reason.code() == text));
         assert!(permission.is_none_or(|permission| permission.as_str() == text));
-        let _ = Shards::new(u32::from(source.byte())).map(|shards| shards.home_of(text));
+        let _ = Shards::new(u32::from(source.byte())).map(|shards| shards.home_shard(text));
     });
 }
 
@@ -47,32 +51,33 @@ fn fuzz_names() {
 fn fuzz_cluster_id() {
     run!(|source, seen| {
         let id = ClusterId::new(source.any().unwrap());
-        seen.valid();
+        seen.count_valid();
         let text = id.to_string();
         assert_eq!(ClusterId::parse(&text), Some(id));
         let mut bytes = text.into_bytes();
         source.damage(&mut bytes);
         let text = String::from_utf8_lossy(&bytes);
         let read = ClusterId::parse(&text);
-        seen.damaged(read.is_some());
+        seen.count_damaged(read.is_some());
         assert!(read.is_none_or(|id| id.to_string() == text.to_lowercase()));
     });
 }
 
-/// A selector that was read selects without ado, whatever it is compared with.
+/// A valid selector does not panic on any subject or headers.
 #[test]
 fn fuzz_selector() {
     run!(|source, seen| {
         let words = ["a", "b", "*", "#", "", "a*"];
         let joined = |source: &mut Source<'_>| {
-            let words: Vec<&str> = (0..source.below(9)).filter_map(|_| source.one(&words).copied()).collect();
+            let words: Vec<&str> =
+                (0..source.below(9)).filter_map(|_| source.choose(&words).copied()).collect();
             words.join(".")
         };
         let (filter, subject) = (joined(source), joined(source));
         let filter = Filter::parse(&filter);
-        seen.damaged(filter.is_ok());
+        seen.count_damaged(filter.is_ok());
         let Ok(filter) = filter else { return };
-        seen.valid();
+        seen.count_valid();
         assert!(filter.matches(&subject) || !filter.matches_all());
         let pairs =
             (0..source.below(20)).map(|_| (source.text(), source.bytes(3).into())).collect::<Vec<_>>();
@@ -85,13 +90,14 @@ fn fuzz_selector() {
 #[test]
 fn fuzz_traceparent() {
     run!(|source, seen| {
-        let parent = TraceParent::begin([source.number(), source.number()], source.number(), source.flip());
-        seen.valid();
+        let parent =
+            TraceParent::new_root([source.number(), source.number()], source.number(), source.flip());
+        seen.count_valid();
         let mut bytes = parent.to_string().into_bytes();
         assert_eq!(TraceParent::parse(&bytes), Ok(parent));
         source.damage(&mut bytes);
         let read = TraceParent::parse(&bytes);
-        seen.damaged(read.is_ok());
+        seen.count_damaged(read.is_ok());
         if let Ok(read) = read {
             assert_eq!(TraceParent::parse(read.to_string().as_bytes()), Ok(read));
         }

@@ -1,4 +1,4 @@
-//! Numbers that name things.
+//! Typed identifiers of clusters, nodes, Raft groups, log entries and the objects in a shard.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -17,7 +17,7 @@ macro_rules! id {
                 Self(value)
             }
 
-            /// The number.
+            /// Returns the number.
             #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
@@ -33,51 +33,52 @@ macro_rules! id {
 }
 
 id!(
-    /// A node's number, chosen by the operator, 1 or more. It survives the loss of the node's disk;
-    /// the [`Incarnation`] does not.
+    /// Identifies a node. Chosen by the operator, 1 or more. It stays the same when the node loses its disk, unlike the
+    /// [`Incarnation`].
     NodeId(u64)
 );
 id!(
-    /// A random number drawn when a data directory is created. A node that lost its disk comes back
-    /// under a new one, so it can never be taken for the voter it was (DESIGN §2.10).
+    /// A random number drawn when a data directory is created. A node that lost its disk rejoins with a new
+    /// incarnation, so Raft never mistakes it for the voter whose log and vote were lost.
     Incarnation(u64)
 );
 id!(
-    /// One start of one node: strictly increasing for a node, also across the loss of its disk.
+    /// Identifies one start of a node. Strictly increasing for each node, even after the loss of its disk.
     BootId(u64)
 );
 id!(
-    /// A Raft group. Never reused.
+    /// Identifies a Raft group. Never reused.
     GroupId(u64)
 );
 id!(
-    /// A namespace. Assigned by the system group, never reused.
+    /// Identifies a namespace. Assigned by the system group, never reused.
     NamespaceId(u64)
 );
 id!(
-    /// A topic of one shard. Assigned by the machine, never reused.
+    /// Identifies a topic within a shard. Assigned by the state machine, never reused.
     TopicId(u64)
 );
 id!(
-    /// A subscription of one shard. Assigned by the machine, never reused.
+    /// Identifies a subscription within a shard. Assigned by the state machine, never reused.
     SubscriptionId(u64)
 );
 id!(
-    /// A numbered conversation with one group, assigned by its machine, never reused.
+    /// Identifies a session with one Raft group. Operations in a session have sequence numbers, so that a retry is not
+    /// applied twice. Assigned by the state machine, never reused.
     SessionId(u64)
 );
 
 impl GroupId {
-    /// Group 0: nodes, namespaces and the placement of every other group.
+    /// The system group, which stores nodes, namespaces and the placement of all other groups.
     pub const SYSTEM: Self = Self(0);
 }
 
 impl SessionId {
-    /// Stands for "none given": the gateway then uses its own session.
+    /// Means that the client gave no session. The gateway then uses its own.
     pub const NONE: Self = Self(0);
 }
 
-/// A cluster: drawn at random when it forms, the same on all its nodes for ever. Shown as 32 hex digits.
+/// Identifies a cluster. Drawn at random when the cluster forms, and never changed. Displayed as 32 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClusterId(u128);
@@ -89,7 +90,7 @@ impl ClusterId {
         Self(value)
     }
 
-    /// Reads 32 hex digits; `None` for anything else.
+    /// Parses 32 hex digits. Returns `None` for any other text.
     #[must_use]
     pub fn parse(hex: &str) -> Option<Self> {
         let digits = hex.len() == 32 && hex.bytes().all(|b| b.is_ascii_hexdigit());
@@ -117,8 +118,8 @@ impl From<ClusterId> for String {
     }
 }
 
-/// One attached consumer: the session of the node that it is attached to, and a number which that node
-/// gives. The session dies with the boot of the node, so a consumer id is never used twice (DESIGN §6.4).
+/// Identifies an attached consumer by the session of its node and a number that the node assigns. A restarted node
+/// opens a new session, so a consumer id is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConsumerId {
     /// The node's session with the shard.
@@ -133,7 +134,7 @@ impl fmt::Display for ConsumerId {
     }
 }
 
-/// Place of an entry in a group's Raft log. Ordered as Raft orders logs: by term, then by index (Raft §5.4.1).
+/// Identifies an entry in a group's Raft log. Ordered by term, then by index (Raft §5.4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogId {
     /// Term of the leader that proposed the entry.
@@ -148,17 +149,17 @@ impl fmt::Display for LogId {
     }
 }
 
-/// Who votes: a node in one incarnation. Raft's member id (DESIGN §6.1).
+/// The member id in a Raft group: a node in one incarnation. Learners have such an id too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Voter {
     /// The node.
     pub node: NodeId,
-    /// Which life of its disk.
+    /// The incarnation of the node's data directory.
     pub incarnation: Incarnation,
 }
 
 impl Voter {
-    /// No node has this id: to vote for it is to vote for none.
+    /// An id that no node has. A replica votes for it to enter a new term without supporting a candidate.
     pub const NOBODY: Self = Self { node: NodeId(0), incarnation: Incarnation(0) };
 }
 
@@ -169,7 +170,7 @@ impl fmt::Display for Voter {
 }
 
 impl From<u64> for Voter {
-    /// A voter in incarnation 0: only contract suites number their members so.
+    /// Creates a voter with incarnation 0. Only for contract test suites, which identify members by integers.
     fn from(node: u64) -> Self {
         Self { node: NodeId(node), incarnation: Incarnation(0) }
     }

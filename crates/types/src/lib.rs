@@ -1,6 +1,7 @@
-//! Words that every room of Quorate shares: names, ids, filters, limits and refusals. No I/O, no clock.
+//! Basic types that all Quorate crates share: names, ids, filters, limits and refusals. This crate does no I/O and
+//! reads no clock.
 //!
-//! Names and filters are validated newtypes: whoever holds one need not check it again.
+//! Names and filters are newtypes that are validated on construction, so code that receives one need not check it.
 
 mod access;
 mod filter;
@@ -11,11 +12,11 @@ mod limits;
 mod memory;
 mod name;
 mod parts;
-pub mod probe;
 mod refusal;
 mod rope;
 mod selector;
 mod shards;
+pub mod simulation;
 mod text;
 mod time;
 mod traceparent;

@@ -1,20 +1,19 @@
-//! The seam through which a node learns how much memory it has, and how much of that it uses.
+//! The interface through which a node reads its memory usage and limit.
 
-/// Memory of this process. Production asks the system; the simulator says what it likes.
+/// Reports the memory of this process. Production asks the operating system; the simulator supplies its own values.
 pub trait Memory: Send + Sync + 'static {
-    /// Now.
+    /// Returns the current usage and limit.
     fn read(&self) -> MemoryUse;
 
-    /// Gives back to the system what the process has freed and its allocator keeps, as far as it can. Does not wait for it.
-    fn give_back(&self) {}
+    /// Asks the allocator to return freed memory to the operating system. Best effort; does not wait.
+    fn release_unused(&self) {}
 }
 
-/// Memory at one moment.
+/// Memory usage and limit at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryUse {
-    /// Bytes of this process that are in memory (its resident set); 0 where that is not known.
+    /// Resident set size of this process in bytes; 0 if unknown.
     pub used_bytes: u64,
-    /// Bytes that it may have at most: the limit of its control group, or else all that the machine has; 0 where that is
-    /// not known.
+    /// The cgroup's memory limit in bytes, or the total memory of the host if there is no limit; 0 if unknown.
     pub limit_bytes: u64,
 }

@@ -1,39 +1,39 @@
-//! Names that users choose.
+//! Validated names of namespaces, topics, subscriptions, marks, producers and roles.
 
 use crate::text;
 use smol_str::SmolStr;
 use std::borrow::Borrow;
 use thiserror::Error;
 
-/// Why a name was refused. The message names the thing, the rule and what to do.
+/// Why a name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NameError {
-    /// Nothing was given.
+    /// The name is empty.
     #[error("a {kind} name must not be empty")]
     Empty {
-        /// What was being named.
+        /// The kind of object, such as "topic".
         kind: &'static str,
     },
-    /// Longer than the limit.
+    /// The name is longer than the limit.
     #[error("the {kind} name is {bytes} bytes long; the limit is {bytes_max}: choose a shorter one")]
     TooLong {
-        /// What was being named.
+        /// The kind of object, such as "topic".
         kind: &'static str,
-        /// Its length.
+        /// Length of the name in bytes.
         bytes: usize,
-        /// The limit.
+        /// Maximum length in bytes.
         bytes_max: usize,
     },
-    /// A character outside the set.
+    /// The name contains a character that is not allowed.
     #[error(
-        "the {kind} name {name:?} has the character {character:?}; allowed are letters, digits, '.', '_', '-' (and not '.' or '-' first)"
+        "the {kind} name {name:?} contains {character:?}; use letters, digits, '.', '_' and '-', and do not start with '.' or '-'"
     )]
     Character {
-        /// What was being named.
+        /// The kind of object, such as "topic".
         kind: &'static str,
-        /// The name as given.
+        /// The invalid name.
         name: String,
-        /// The first offender.
+        /// The first invalid character.
         character: char,
     },
 }
@@ -60,7 +60,7 @@ macro_rules! name {
     ($(#[$meta:meta])* $name:ident, $kind:literal) => {
         $(#[$meta])*
         ///
-        /// 1 to 200 bytes of ASCII letters, digits, `.`, `_` and `-`; `.` and `-` not first. Cheap to clone.
+        /// 1 to 200 ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`. Cheap to clone.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(SmolStr);
 
@@ -68,13 +68,13 @@ macro_rules! name {
             /// Checks and wraps a name.
             ///
             /// # Errors
-            /// [`NameError`] when it is empty, too long, or has a character outside the set.
+            /// [`NameError`] if the name is empty, too long, or contains an invalid character.
             pub fn parse(name: &str) -> Result<Self, NameError> {
                 Self::check(name)?;
                 Ok(Self(name.into()))
             }
 
-            /// Checks a name that stays where it is.
+            /// Validates a name without copying it.
             ///
             /// # Errors
             /// As [`Self::parse`].
@@ -91,7 +91,7 @@ macro_rules! name {
 
         text::checked!($name, NameError);
 
-        /// Names are found by their text.
+        /// Allows map lookups by `&str`.
         impl Borrow<str> for $name {
             fn borrow(&self) -> &str {
                 &self.0
@@ -101,45 +101,45 @@ macro_rules! name {
 }
 
 name!(
-    /// What a tenant sees: a set of topics and subscriptions (an AMQP virtual host).
+    /// The name of a namespace: a tenant's set of topics and subscriptions (an AMQP virtual host).
     NamespaceName,
     "namespace"
 );
 name!(
-    /// A named log in a namespace (an AMQP exchange).
+    /// The name of a topic: a message log in a namespace (an AMQP exchange).
     TopicName,
     "topic"
 );
 name!(
-    /// A named, durable consumer state (an AMQP queue).
+    /// The name of a subscription: durable delivery state that consumers share (an AMQP queue).
     SubscriptionName,
     "subscription"
 );
 name!(
-    /// A place in a subscription that a user remembers, to go back to it.
+    /// The name of a mark: a saved point in a subscription, to which a user can seek later.
     MarkName,
     "mark"
 );
 
 name!(
-    /// A named, durable publisher state: what it has published survives its restarts.
+    /// The name of a producer: a publisher whose sequence numbers survive its restarts.
     ProducerName,
     "producer"
 );
 
 name!(
-    /// What some users have in common: a set of permissions.
+    /// The name of a role: a set of permissions that can be given to users.
     RoleName,
     "role"
 );
 
 impl RoleName {
-    /// The role that is always there and permits everything.
+    /// The built-in role that has all permissions.
     pub const ADMIN: &'static str = "admin";
 }
 
 impl NamespaceName {
-    /// The namespace that is always there and needs no naming.
+    /// The built-in namespace, used when a request names none.
     pub const DEFAULT: &'static str = "default";
 }
 
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_outside_the_set_are_refused_with_the_offender() {
+    fn invalid_names_are_refused_with_the_cause() {
         assert_eq!(TopicName::parse(""), Err(NameError::Empty { kind: "topic" }));
         assert!(matches!(TopicName::parse("a b"), Err(NameError::Character { character: ' ', .. })));
         assert!(matches!(TopicName::parse(".a"), Err(NameError::Character { character: '.', .. })));

@@ -1,111 +1,118 @@
-//! Bytes that go out one behind the other without being copied together.
+//! A buffer for vectored writes, which avoids copying large payloads.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Bytes in parts: what is small is copied beside its neighbours, what is large is a part of its own and stays where it lies in
-/// memory. For vectored writes, to a file or to a connection.
+/// A sequence of bytes, built for a vectored write to a file or a socket.
+///
+/// Small slices are copied into one inline buffer. Large slices are shared with their owner, and each becomes a
+/// separate part of the write.
 #[derive(Clone, Debug)]
 pub struct Parts {
-    small: BytesMut,
-    /// What lies elsewhere, each with the byte of `small` that comes after it.
-    apart: Vec<(usize, Bytes)>,
-    apart_bytes: usize,
-    apart_bytes_min: usize,
+    inline: BytesMut,
+    /// The shared slices, each with the offset in `inline` at which it is inserted.
+    shared: Vec<(usize, Bytes)>,
+    shared_bytes: usize,
+    shared_bytes_min: usize,
 }
 
 impl Default for Parts {
     fn default() -> Self {
-        Self::apart_from(Self::APART_BYTES_MIN)
+        Self::with_share_threshold(Self::SHARED_BYTES_MIN)
     }
 }
 
 impl Parts {
-    /// From this size on bytes are a part of their own, unless another size is asked for. Below a page, one more part costs about
-    /// what the copy does.
-    pub const APART_BYTES_MIN: usize = 4 << 10;
+    /// Default size from which a slice is shared instead of copied. Below a page, an extra part costs about as much as
+    /// the copy.
+    pub const SHARED_BYTES_MIN: usize = 4 << 10;
 
-    /// No bytes. From `bytes_min` on they will be a part of their own.
+    /// Creates an empty buffer that shares slices of `bytes_min` bytes or more.
     #[must_use]
-    pub fn apart_from(bytes_min: usize) -> Self {
-        Self { small: BytesMut::new(), apart: Vec::new(), apart_bytes: 0, apart_bytes_min: bytes_min }
+    pub fn with_share_threshold(bytes_min: usize) -> Self {
+        Self { inline: BytesMut::new(), shared: Vec::new(), shared_bytes: 0, shared_bytes_min: bytes_min }
     }
 
-    /// No bytes, in memory that another one used: [`Self::take`] returns it. Not if somebody still holds some of it, and not if it
-    /// is more than `bytes_max`.
+    /// Creates an empty buffer that reuses an inline buffer returned by [`Self::into_parts`]. Starts with a new
+    /// allocation if the old one is still referenced or its capacity exceeds `bytes_max`.
     #[must_use]
-    pub fn reuse(small: Bytes, bytes_max: usize) -> Self {
-        let mut small =
-            small.try_into_mut().ok().filter(|small| small.capacity() <= bytes_max).unwrap_or_default();
-        small.clear();
-        Self { small, ..Self::default() }
+    pub fn reuse(inline: Bytes, bytes_max: usize) -> Self {
+        let mut inline =
+            inline.try_into_mut().ok().filter(|inline| inline.capacity() <= bytes_max).unwrap_or_default();
+        inline.clear();
+        Self { inline, ..Self::default() }
     }
 
-    /// Bytes in all.
+    /// Returns the total length in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.small.len() + self.apart_bytes
+        self.inline.len() + self.shared_bytes
     }
 
-    /// Whether there are none.
+    /// Returns whether the buffer is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Where small bytes go. Only append: what is there already has its place.
-    pub fn small(&mut self) -> &mut BytesMut {
-        &mut self.small
+    /// Returns the inline buffer. Callers must only append to it, because shared slices refer to its offsets.
+    pub fn inline(&mut self) -> &mut BytesMut {
+        &mut self.inline
     }
 
-    /// Appends bytes that are already in memory.
+    /// Appends `bytes`: copies a small slice, shares a large one.
     pub fn put(&mut self, bytes: &Bytes) {
-        if bytes.len() < self.apart_bytes_min {
-            self.small.put_slice(bytes);
+        if bytes.len() < self.shared_bytes_min {
+            self.inline.put_slice(bytes);
         } else {
-            self.apart.push((self.small.len(), bytes.clone()));
-            self.apart_bytes += bytes.len();
+            self.shared.push((self.inline.len(), bytes.clone()));
+            self.shared_bytes += bytes.len();
         }
     }
 
-    /// Whether there is a part beside the small bytes.
-    pub(crate) fn has_apart(&self) -> bool {
-        !self.apart.is_empty()
+    /// Returns whether the buffer contains a shared slice.
+    pub(crate) fn has_shared(&self) -> bool {
+        !self.shared.is_empty()
     }
 
-    /// All of it, copied together.
+    /// Returns the contents as one contiguous slice. Copies them if there are shared slices.
     #[must_use]
     pub fn concat(self) -> Bytes {
-        if self.has_apart() { self.take().0.concat().into() } else { self.small.freeze() }
+        if self.has_shared() { self.into_parts().0.concat().into() } else { self.inline.freeze() }
     }
 
-    /// All parts in order, none of them empty; and the small bytes, whose memory may be used again when the parts are gone.
+    /// Returns the non-empty parts in order, and the inline buffer, which [`Self::reuse`] accepts once the parts are
+    /// dropped.
     #[must_use]
-    pub fn take(self) -> (Vec<Bytes>, Bytes) {
-        let small = self.small.freeze();
-        let mut parts = Vec::with_capacity(2 * self.apart.len() + 1);
-        in_order(&small, self.apart, &mut parts);
-        (parts, small)
+    pub fn into_parts(self) -> (Vec<Bytes>, Bytes) {
+        let inline = self.inline.freeze();
+        let mut parts = Vec::with_capacity(2 * self.shared.len() + 1);
+        interleave(&inline, self.shared, &mut parts);
+        (parts, inline)
     }
 
-    /// Moves all parts to the end of others, in order, none of them empty. What comes next goes on in the same memory.
+    /// Moves the non-empty parts to the end of `parts`, in order. Later appends use the rest of the same allocation.
     pub fn drain_into(&mut self, parts: &mut impl Extend<Bytes>) {
-        let small = self.small.split().freeze();
-        self.apart_bytes = 0;
-        in_order(&small, self.apart.drain(..), parts);
+        let inline = self.inline.split().freeze();
+        self.shared_bytes = 0;
+        interleave(&inline, self.shared.drain(..), parts);
     }
 }
 
-fn in_order(small: &Bytes, apart: impl IntoIterator<Item = (usize, Bytes)>, parts: &mut impl Extend<Bytes>) {
+fn interleave(
+    inline: &Bytes,
+    shared: impl IntoIterator<Item = (usize, Bytes)>,
+    parts: &mut impl Extend<Bytes>,
+) {
     let mut from = 0;
-    for (at, apart) in apart {
+    for (at, shared) in shared {
         if from < at {
-            parts.extend(Some(small.slice(from..at)));
+            parts.extend(Some(inline.slice(from..at)));
         }
-        parts.extend(Some(apart));
+        parts.extend(Some(shared));
         from = at;
     }
-    if from < small.len() {
-        parts.extend(Some(small.slice(from..)));
+    if from < inline.len() {
+        parts.extend(Some(inline.slice(from..)));
     }
 }
 
@@ -116,14 +123,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_are_what_was_put_in_order_and_their_memory_is_used_again(
+        fn parts_keep_their_order_when_the_buffer_is_reused(
             sizes in proptest::collection::vec(prop_oneof![0usize..9, 4_000usize..4_200], 0..9)
         ) {
             let mut memory = Bytes::new();
             for _ in 0..2 {
                 let (mut parts, mut plain) = (Parts::reuse(memory, 1 << 20), Vec::new());
                 for (n, size) in (0_u8..).zip(&sizes) {
-                    parts.small().put_u8(n);
+                    parts.inline().put_u8(n);
                     plain.push(n);
                     let bytes = Bytes::from(vec![n; *size]);
                     parts.put(&bytes);
@@ -131,18 +138,18 @@ mod tests {
                     prop_assert_eq!(parts.len(), plain.len());
                 }
                 prop_assert_eq!(parts.clone().concat(), plain.clone());
-                let (all, small) = parts.take();
+                let (all, inline) = parts.into_parts();
                 prop_assert!(all.iter().all(|part| !part.is_empty()));
                 prop_assert_eq!(all.concat(), plain);
-                memory = small;
+                memory = inline;
             }
         }
 
         #[test]
-        fn what_is_moved_out_is_what_was_put(
+        fn drain_into_yields_the_appended_bytes(
             rounds in proptest::collection::vec(proptest::collection::vec(0_usize..30, 0..9), 1..4)
         ) {
-            let (mut parts, mut all, mut plain) = (Parts::apart_from(20), Vec::new(), Vec::new());
+            let (mut parts, mut all, mut plain) = (Parts::with_share_threshold(20), Vec::new(), Vec::new());
             for (n, sizes) in (0_u8..).zip(&rounds) {
                 for size in sizes {
                     let bytes = Bytes::from(vec![n; *size]);

@@ -1,18 +1,18 @@
-//! The one table of reasons why an operation was not done.
+//! Refusals: the errors that Quorate returns for an operation, and the table of all their reason codes.
 
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt;
 use thiserror::Error;
 
-/// What the caller should do about it.
+/// The class of a refusal, which tells the caller whether to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// Decided; the same request will be refused again until something else changes.
+    /// The result is final. The same request is refused again until the state changes.
     Refused,
-    /// Not decided, or not now: send the same operation again under the same sequence number.
+    /// The failure is temporary or the outcome unknown. Retry the operation with the same sequence number.
     Retryable,
-    /// This node is out of service; another one may serve.
+    /// This node is out of service. Try another node.
     Fatal,
 }
 
@@ -20,10 +20,10 @@ macro_rules! reasons {
     ($($(#[$meta:meta])* $name:ident = $code:literal, $kind:ident;)*) => {
         /// Machine-readable reason. The code is stable: scripts and clients may rely on it.
         ///
-        /// It is stored and sent by its code and kind, not by its place here. One that a newer program has, and this one does
-        /// not, is read as one of its kind.
+        /// A reason is stored and sent as its code and kind, not as its variant index. An unknown code from a newer
+        /// version is read as a generic reason of the same kind.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(from = "Written<'_>", into = "Written<'static>")]
+        #[serde(from = "SerializedReason<'_>", into = "SerializedReason<'static>")]
         pub enum Reason {
             $($(#[$meta])* $name,)*
         }
@@ -32,26 +32,26 @@ macro_rules! reasons {
             /// Every reason, in the order of their declaration.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The stable code, as it goes over the wire.
+            /// Returns the stable code that is sent over the wire.
             #[must_use]
             pub const fn code(self) -> &'static str {
                 match self { $(Self::$name => $code,)* }
             }
 
-            /// What the caller should do about it.
+            /// Returns the class of the reason, which tells the caller whether to retry.
             #[must_use]
             pub const fn kind(self) -> Kind {
                 match self { $(Self::$name => Kind::$kind,)* }
             }
 
-            /// Whether nothing can be done any more under the session that was refused so: not what was refused,
-            /// nothing after it, and no number is used up. What came before may have been done.
+            /// Returns whether the session can no longer be used. The refused operation and all later ones are not
+            /// applied and consume no sequence number. Earlier operations may have been applied.
             #[must_use]
             pub const fn ends_session(self) -> bool {
                 matches!(self, Self::SessionNotFound | Self::ProducerFenced | Self::ProducerExpired)
             }
 
-            /// The reason with this code.
+            /// Returns the reason with this code, or `None` if the code is unknown.
             #[must_use]
             pub fn from_code(code: &str) -> Option<Self> {
                 match code { $($code => Some(Self::$name),)* _ => None }
@@ -61,7 +61,7 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// A name, filter, option or field that can never be accepted.
+    /// A name, filter, option or field is invalid.
     InvalidArgument = "INVALID_ARGUMENT", Refused;
     /// No such namespace, or it is being deleted.
     NamespaceNotFound = "NAMESPACE_NOT_FOUND", Refused;
@@ -79,42 +79,41 @@ reasons! {
     UserNotFound = "USER_NOT_FOUND", Refused;
     /// No such role.
     RoleNotFound = "ROLE_NOT_FOUND", Refused;
-    /// A user of that name is there already; or there are users, where the first one was to be made.
+    /// The user already exists, or a request to create the first user found existing users.
     UserExists = "USER_EXISTS", Refused;
-    /// A user has the role.
+    /// The role is still assigned to a user.
     RoleInUse = "ROLE_IN_USE", Refused;
-    /// The namespace is there already, with other settings.
+    /// The namespace already exists with different settings.
     NamespaceExists = "NAMESPACE_EXISTS", Refused;
-    /// The topic is there already, with other settings.
+    /// The topic already exists with different settings.
     TopicExists = "TOPIC_EXISTS", Refused;
-    /// The subscription is there already, with other settings.
+    /// The subscription already exists with different settings.
     SubscriptionExists = "SUBSCRIPTION_EXISTS", Refused;
     /// The namespace still has topics or subscriptions, or is `default`.
     NamespaceNotEmpty = "NAMESPACE_NOT_EMPTY", Refused;
-    /// The topic takes the dead letters of a subscription, which must be deleted first, or is the alternate topic of another.
+    /// The topic is the dead-letter topic of a subscription or the alternate topic of another topic.
     TopicInUse = "TOPIC_IN_USE", Refused;
-    /// Messages would come back to a topic that they were passed on from.
+    /// The binding would forward messages in a cycle.
     BindingLoop = "BINDING_LOOP", Refused;
-    /// A mandatory publish has a message that no subscription would get.
+    /// A mandatory publish contains a message that matches no subscription.
     Unroutable = "UNROUTABLE", Refused;
-    /// The topic knows a message by its id, and the commit asks that each of its messages is stored by it.
+    /// The topic has already seen a message id, and the commit requires all of its messages to be new.
     AlreadyPublished = "ALREADY_PUBLISHED", Refused;
     /// New settings would delete messages, and the request does not allow that.
     WouldDeleteMessages = "WOULD_DELETE_MESSAGES", Refused;
-    /// The subscription is bound to the topic already: only a first binding may start in the past.
+    /// The subscription is already bound to the topic. Only the first binding may start in the past.
     BindingExists = "BINDING_EXISTS", Refused;
-    /// The topic, the message's key or the number does not belong on that shard of the namespace, or several shards could be
-    /// meant and none is named.
+    /// The topic, key or shard number does not belong to this shard of the namespace, or the request must name a shard.
     WrongShard = "WRONG_SHARD", Refused;
-    /// What is asked for would be one step of several shards.
+    /// The request would need an atomic change on several shards.
     CrossShard = "CROSS_SHARD", Refused;
     /// A message is larger than the limit.
     MessageTooLarge = "MESSAGE_TOO_LARGE", Refused;
     /// A count (topics, bindings, consumers, messages of a publish…) is at its limit.
     LimitReached = "LIMIT_REACHED", Refused;
-    /// A subscription that the publish is for has as much unsettled as it may have: nothing is stored.
+    /// A matching subscription has reached its backlog limit. No message of the publish was stored.
     BacklogFull = "BACKLOG_FULL", Refused;
-    /// The subscription takes one consumer at a time, and one is attached.
+    /// The subscription allows only one consumer, and one is already attached.
     SubscriptionExclusive = "SUBSCRIPTION_EXCLUSIVE", Refused;
     /// The lease is not held by this consumer in this attempt.
     StaleLease = "STALE_LEASE", Refused;
@@ -122,77 +121,76 @@ reasons! {
     SessionNotFound = "SESSION_NOT_FOUND", Refused;
     /// No such producer: never opened, expired or deleted.
     ProducerNotFound = "PRODUCER_NOT_FOUND", Refused;
-    /// The producer was opened again since: only its newest session goes on.
+    /// The producer was opened again. Only its newest session may publish.
     ProducerFenced = "PRODUCER_FENCED", Refused;
-    /// The record of the session's producer is gone: it was silent for its timeout, or was deleted. What it published before
-    /// is not known any more.
+    /// The session's producer was deleted or was idle for longer than its timeout. Its sequence numbers are forgotten.
     ProducerExpired = "PRODUCER_EXPIRED", Refused;
-    /// Nobody waits for the reply any more: its inbox is gone.
+    /// The inbox for this reply no longer exists.
     NoInbox = "NO_INBOX", Refused;
-    /// The operation was done before, so long ago that its answer is gone. It is not done again.
+    /// The operation was already applied, but its result is no longer in the reply cache. It is not applied again.
     Duplicate = "DUPLICATE", Refused;
-    /// A newer start of the same node is known.
+    /// The request comes from an earlier start of a node that has since restarted.
     StaleBoot = "STALE_BOOT", Refused;
-    /// An offset that is not kept any more, or not there yet.
+    /// The offset is no longer retained, or does not exist yet.
     OffsetOutOfRange = "OFFSET_OUT_OF_RANGE", Refused;
-    /// No message of that offset waits for its time any more.
+    /// No scheduled message is pending at this offset.
     NotScheduled = "NOT_SCHEDULED", Refused;
-    /// A node or a data directory that belongs to another cluster, or a node id that is not the expected one.
+    /// The node or data directory belongs to another cluster, or the node id is not the expected one.
     WrongCluster = "WRONG_CLUSTER", Refused;
-    /// Frames for, or from, another life of a node's disk.
+    /// The frame is addressed to, or sent by, another incarnation of the node.
     WrongIncarnation = "WRONG_INCARNATION", Refused;
-    /// Nobody knows who asks: no credentials, or some that are wrong, unknown or over.
+    /// Credentials are missing, invalid or expired.
     Unauthenticated = "UNAUTHENTICATED", Refused;
-    /// Who asks is known, and may not do this.
+    /// The caller is authenticated but lacks the permission.
     PermissionDenied = "PERMISSION_DENIED", Refused;
     /// No such node in the cluster.
     NodeNotFound = "NODE_NOT_FOUND", Refused;
-    /// The node was removed from the cluster: this life of its disk does not come back.
+    /// The node was removed from the cluster. This incarnation cannot rejoin.
     NodeRemoved = "NODE_REMOVED", Refused;
-    /// A majority of some group would be lost, or could be by the next thing that fails.
+    /// A Raft group would lose its majority, or could lose it with the next failure.
     QuorumAtRisk = "QUORUM_AT_RISK", Refused;
-    /// Another node is being drained: one at a time.
+    /// Another node is being drained. Only one node can be drained at a time.
     DrainBusy = "DRAIN_BUSY", Retryable;
     /// An earlier operation of the session is missing: send it first.
     SequenceGap = "SEQUENCE_GAP", Retryable;
-    /// Somebody created the namespace while it was being deleted, or deleted it while it was being created.
+    /// The namespace was created during its deletion, or deleted during its creation.
     NamespaceChanged = "NAMESPACE_CHANGED", Retryable;
-    /// The namespace is being restored: it is open when all of it is there.
+    /// The namespace is being restored from a backup. It opens when the restore is complete.
     NamespaceRestoring = "NAMESPACE_RESTORING", Retryable;
-    /// This node does not lead the group; the leader's address is given when it is known.
+    /// This node is not the leader of the group. The refusal includes the leader's address if it is known.
     NotLeader = "NOT_LEADER", Retryable;
-    /// No majority answered within the deadline. Whether the operation was done is not known.
+    /// No majority answered within the deadline. The outcome of the operation is unknown.
     NoQuorum = "NO_QUORUM", Retryable;
     /// A queue or a quota of bytes in flight is full.
     Overloaded = "OVERLOADED", Retryable;
-    /// Too little free disk on the nodes that a majority needs.
+    /// Too few nodes have enough free disk space to form a majority.
     DiskLow = "DISK_LOW", Retryable;
-    /// Too much memory is used on the nodes that a majority needs, or on this one.
+    /// This node is low on memory, or too few nodes have enough memory to form a majority.
     MemoryHigh = "MEMORY_HIGH", Retryable;
-    /// A tenant or a user does more through this node than their quota says.
+    /// A namespace or user exceeded its quota on this node.
     QuotaExceeded = "QUOTA_EXCEEDED", Retryable;
-    /// The node runs an older program that does not know the call.
+    /// The node runs an older version that does not support the call.
     Upgrading = "UPGRADING", Refused;
-    /// The node does not know yet what it needs (starting, catching up, forming).
+    /// The node is still starting, catching up or forming the cluster.
     NotReady = "NOT_READY", Retryable;
-    /// The node is shutting down or cut off from the leader: attach elsewhere, or again.
+    /// The node is shutting down or cannot reach the leader. Retry, or use another node.
     Unavailable = "UNAVAILABLE", Retryable;
-    /// The node's storage failed: it stops.
+    /// The node's storage failed, and the node is stopping.
     StorageFailed = "STORAGE_FAILED", Fatal;
 }
 
-/// A reason as it is stored and sent.
+/// The serialized form of a [`Reason`]: its kind and code.
 #[derive(Serialize, Deserialize)]
-struct Written<'a>(Kind, Cow<'a, str>);
+struct SerializedReason<'a>(Kind, Cow<'a, str>);
 
-impl From<Reason> for Written<'static> {
+impl From<Reason> for SerializedReason<'static> {
     fn from(reason: Reason) -> Self {
         Self(reason.kind(), Cow::Borrowed(reason.code()))
     }
 }
 
-impl From<Written<'_>> for Reason {
-    fn from(Written(kind, code): Written<'_>) -> Self {
+impl From<SerializedReason<'_>> for Reason {
+    fn from(SerializedReason(kind, code): SerializedReason<'_>) -> Self {
         Self::from_code(&code).unwrap_or(match kind {
             Kind::Refused => Self::InvalidArgument,
             Kind::Retryable => Self::Unavailable,
@@ -207,24 +205,31 @@ impl fmt::Display for Reason {
     }
 }
 
-/// An operation that was not done, and why: the same on every replica when the machine says it.
+/// The error for an operation: a reason code and a message. The message may be reworded in any release, so it is
+/// never part of the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[error("{reason}: {message}")]
 pub struct Refusal {
     /// The stable reason.
     pub reason: Reason,
-    /// Names the thing, the limit and what to do.
+    /// Explanation for people: what failed, why, and what to do about it.
     pub message: String,
 }
 
 impl Refusal {
-    /// A refusal with its text.
+    /// Creates a refusal.
     #[must_use]
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 
-    /// Whether sending the same operation again, under the same sequence number, is right.
+    /// Creates a refusal with the reason `INVALID_ARGUMENT`.
+    #[must_use]
+    pub fn invalid(message: impl fmt::Display) -> Self {
+        Self::new(Reason::InvalidArgument, message.to_string())
+    }
+
+    /// Returns whether the caller should retry the operation with the same sequence number.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.reason.kind() == Kind::Retryable
@@ -236,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_names_its_reason_back() {
+    fn every_reason_round_trips_through_its_code() {
         for &reason in Reason::ALL {
             assert_eq!(Reason::from_code(reason.code()), Some(reason));
         }
@@ -244,11 +249,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_of_a_newer_program_is_one_of_its_kind() {
+    fn unknown_code_is_read_as_a_reason_of_the_same_kind() {
         for &reason in Reason::ALL {
-            assert_eq!(Reason::from(Written::from(reason)), reason);
+            assert_eq!(Reason::from(SerializedReason::from(reason)), reason);
         }
-        let unknown = |kind| Reason::from(Written(kind, Cow::Borrowed("NO_SUCH_CODE"))).kind();
+        let unknown = |kind| Reason::from(SerializedReason(kind, Cow::Borrowed("NO_SUCH_CODE"))).kind();
         for kind in [Kind::Refused, Kind::Retryable, Kind::Fatal] {
             assert_eq!(unknown(kind), kind);
         }

@@ -1,16 +1,16 @@
-//! Bytes in parts that are kept and handed on.
+//! An immutable byte string that may consist of several slices, so that it can be built without copying them.
 
 use crate::Parts;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Bytes that do not change, in one part or several, one behind the other. Clones share them.
+/// An immutable sequence of bytes, stored as one or more parts. Clones share the memory.
 #[derive(Clone, Debug)]
 pub struct Rope(Inner);
 
 #[derive(Clone, Debug)]
 enum Inner {
-    /// The common case, which costs what its bytes cost.
+    /// A single part. This is the common case, and needs no extra allocation.
     One(Bytes),
     Many {
         parts: Arc<[Bytes]>,
@@ -19,13 +19,13 @@ enum Inner {
 }
 
 impl Rope {
-    /// No bytes.
+    /// Creates an empty rope.
     #[must_use]
     pub const fn new() -> Self {
         Self(Inner::One(Bytes::new()))
     }
 
-    /// Bytes in all.
+    /// Returns the total length in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         match &self.0 {
@@ -34,13 +34,13 @@ impl Rope {
         }
     }
 
-    /// Whether there are none.
+    /// Returns whether the rope is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The parts in order.
+    /// Returns the parts in order.
     #[must_use]
     pub fn parts(&self) -> &[Bytes] {
         match &self.0 {
@@ -64,16 +64,16 @@ impl From<Bytes> for Rope {
 
 impl From<Parts> for Rope {
     fn from(parts: Parts) -> Self {
-        if !parts.has_apart() {
+        if !parts.has_shared() {
             return parts.concat().into();
         }
         let len = parts.len();
-        Self(Inner::Many { parts: parts.take().0.into(), len })
+        Self(Inner::Many { parts: parts.into_parts().0.into(), len })
     }
 }
 
 impl PartialEq for Rope {
-    /// Whether the bytes are equal, wherever one part ends and the next begins.
+    /// Compares the bytes, ignoring how they are split into parts.
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.parts().iter().flatten().eq(other.parts().iter().flatten())
     }
@@ -88,10 +88,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_and_the_bytes_that_they_make_up_are_equal(
+        fn rope_of_parts_equals_their_concatenation(
             sizes in proptest::collection::vec(0_usize..30, 0..9)
         ) {
-            let mut parts = Parts::apart_from(20);
+            let mut parts = Parts::with_share_threshold(20);
             for (n, size) in (0_u8..).zip(&sizes) {
                 parts.put(&Bytes::from(vec![n; *size]));
             }

@@ -1,4 +1,5 @@
-//! What a binding selects: by subject, and perhaps by headers too, as RabbitMQ's headers exchange does.
+//! Selectors decide which messages a binding routes: by subject, and optionally by headers, like RabbitMQ's headers
+//! exchange.
 
 use crate::Filter;
 use bytes::Bytes;
@@ -7,23 +8,23 @@ use std::collections::BTreeSet;
 use std::fmt;
 use thiserror::Error;
 
-/// Which messages a binding is for: those whose subject the filter matches and, if headers are asked for, that have them.
+/// The condition of a binding. A message must match both the subject filter and the header condition, if any.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Selector {
-    /// By subject.
+    /// The filter that the subject must match.
     pub filter: Filter,
-    /// By headers; `None`: whatever they are.
+    /// The condition on headers; `None` accepts any headers.
     pub headers: Option<HeaderMatch>,
 }
 
 impl Selector {
-    /// Whether it selects every message, so that nothing need be looked at.
+    /// Returns whether the selector matches every message, so that callers can skip matching.
     #[must_use]
     pub fn matches_all(&self) -> bool {
         self.headers.is_none() && self.filter.matches_all()
     }
 
-    /// Whether it selects a message of that subject with these headers.
+    /// Returns whether a message with this subject and these headers matches.
     #[must_use]
     pub fn matches<'a>(&self, subject: &str, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> bool {
         self.filter.matches(subject) && self.headers.as_ref().is_none_or(|wanted| wanted.matches(headers))
@@ -43,59 +44,59 @@ impl fmt::Display for Selector {
     }
 }
 
-/// Headers that a message must have.
+/// A condition on headers: a message must have all, or any, of a set of name-value pairs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Encoded", into = "Encoded")]
+#[serde(try_from = "SerializedHeaderMatch", into = "SerializedHeaderMatch")]
 pub struct HeaderMatch {
     rule: MatchRule,
     pairs: BTreeSet<(String, Bytes)>,
 }
 
-/// How many of the wanted headers a message must have.
+/// How many pairs of a [`HeaderMatch`] a message must have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MatchRule {
-    /// Each of them.
+    /// Every pair.
     #[default]
     All,
-    /// One of them at least.
+    /// At least one pair.
     Any,
 }
 
-/// Why headers that a message must have were refused.
+/// Why a header condition is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum HeaderMatchError {
-    /// None, or too many.
+    /// There are no pairs, or too many.
     #[error(
-        "{count} headers are asked for: ask for 1 to {max}, or leave them out to select by subject alone"
+        "the selector has {count} headers: give 1 to {max}, or omit the header condition to select by subject only"
     )]
     Count {
-        /// How many.
+        /// Number of distinct pairs given.
         count: usize,
-        /// How many there may be.
+        /// Maximum number of pairs.
         max: usize,
     },
-    /// A name without a byte, or a name or a value with too many.
-    #[error("the header {name:?} has a name of {} bytes and a value of {value_bytes}: a name has 1 to {max}, a value at most {max}", name.len())]
+    /// A name is empty, or a name or value is too long.
+    #[error("the header {name:?} has a name of {} bytes and a value of {value_bytes} bytes: a name must have 1 to {max} bytes, a value at most {max}", name.len())]
     Length {
-        /// The name.
+        /// The header's name.
         name: String,
-        /// Length of the value.
+        /// Length of the value in bytes.
         value_bytes: usize,
-        /// The limit of both.
+        /// Maximum length of a name or value in bytes.
         max: usize,
     },
 }
 
 impl HeaderMatch {
-    /// Pairs of one match, different ones. Each message that is looked at is compared with all of them.
+    /// Maximum distinct pairs in one condition. Small, because every candidate message is compared with all of them.
     pub const PAIRS_MAX: usize = 16;
-    /// Bytes of a name, and of a value: what fits a filter. They are replicated state.
+    /// Maximum length of a name or value, the same as for a filter. Small, because the pairs are replicated state.
     pub const BYTES_MAX: usize = 255;
 
-    /// Checks and takes names with their values.
+    /// Creates a condition from name-value pairs.
     ///
     /// # Errors
-    /// [`HeaderMatchError`] when there are none, too many, or one is too long.
+    /// [`HeaderMatchError`] if there are no pairs or too many, or if a name or value has an invalid length.
     pub fn new(
         rule: MatchRule,
         pairs: impl IntoIterator<Item = (String, Bytes)>,
@@ -114,18 +115,18 @@ impl HeaderMatch {
         Ok(Self { rule, pairs })
     }
 
-    /// How many of them a message must have.
+    /// Returns whether a message must have all pairs or any of them.
     #[must_use]
     pub fn rule(&self) -> MatchRule {
         self.rule
     }
 
-    /// Names with their values, in order.
+    /// Returns the name-value pairs in sorted order.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         self.pairs.iter().map(|(name, value)| (name.as_str(), value))
     }
 
-    /// Whether a message with these headers has what is wanted. Of a name that occurs more than once each value counts.
+    /// Returns whether the headers satisfy the condition. If a name occurs several times, any of its values can match.
     fn matches<'a>(&self, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> bool {
         // A bit for each pair that was found.
         let (mut found, all) = (0u32, (1u32 << self.pairs.len()) - 1);
@@ -153,23 +154,25 @@ impl fmt::Display for HeaderMatch {
     }
 }
 
-/// As it is written: it is checked again when it is read.
+/// The serialized form of a [`HeaderMatch`]. Deserialization validates it again.
 #[derive(Serialize, Deserialize)]
-struct Encoded {
+struct SerializedHeaderMatch {
     rule: MatchRule,
     pairs: Vec<(String, Bytes)>,
 }
 
-impl From<HeaderMatch> for Encoded {
+impl From<HeaderMatch> for SerializedHeaderMatch {
     fn from(HeaderMatch { rule, pairs }: HeaderMatch) -> Self {
         Self { rule, pairs: pairs.into_iter().collect() }
     }
 }
 
-impl TryFrom<Encoded> for HeaderMatch {
+impl TryFrom<SerializedHeaderMatch> for HeaderMatch {
     type Error = HeaderMatchError;
 
-    fn try_from(Encoded { rule, pairs }: Encoded) -> Result<Self, HeaderMatchError> {
+    fn try_from(
+        SerializedHeaderMatch { rule, pairs }: SerializedHeaderMatch,
+    ) -> Result<Self, HeaderMatchError> {
         Self::new(rule, pairs)
     }
 }
@@ -189,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn all_wants_each_pair_and_any_wants_one() {
+    fn all_requires_every_pair_and_any_requires_one() {
         let pairs = [("kind", "order"), ("land", "at")];
         let (all, any) = (selector("#", MatchRule::All, &pairs), selector("#", MatchRule::Any, &pairs));
         let both = [("land", "at"), ("other", "x"), ("kind", "order")];
@@ -201,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn each_value_of_a_name_counts() {
+    fn every_value_of_a_repeated_header_can_match() {
         let both = selector("#", MatchRule::All, &[("tag", "a"), ("tag", "b")]);
         assert!(matches(&both, "", &[("tag", "b"), ("tag", "c"), ("tag", "a")]));
         assert!(!matches(&both, "", &[("tag", "a"), ("tag", "a")]));
     }
 
     #[test]
-    fn the_subject_is_wanted_too() {
+    fn subject_must_match_as_well_as_headers() {
         let wanted = selector("a.*", MatchRule::Any, &[("k", "")]);
         assert!(matches(&wanted, "a.b", &[("k", "")]));
         assert!(!matches(&wanted, "b", &[("k", "")]));
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn sixteen_short_pairs_are_the_limit() {
+    fn number_and_length_of_pairs_are_limited() {
         let pairs = |count: usize| (0..count).map(|n| (n.to_string(), Bytes::new()));
         let sixteen = HeaderMatch::new(MatchRule::All, pairs(16)).unwrap();
         assert!(
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_what_it_wants() {
+    fn display_shows_filter_and_headers() {
         let shown = selector("a.#", MatchRule::Any, &[("k", "v"), ("j", "w\n")]).to_string();
         assert_eq!(shown, "a.# with any of j=w\\n k=v");
     }

@@ -1,80 +1,85 @@
-//! Which shard of a namespace a topic, or a key, belongs on. Any client can compute it.
+//! The mapping from topics and message keys to the shards of a namespace. It is a fixed hash, so clients can compute
+//! it.
+//!
+//! Each topic has a *home shard*, chosen by its name. A topic that is *spread by key* exists on all shards, and each
+//! message is stored on the shard of its key.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// How many shards a namespace has: fixed for its life.
+/// The number of shards of a namespace. It cannot change after the namespace is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Shards(u32);
 
-/// A number of shards that no namespace has.
+/// The number of shards is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("{0} shards cannot be had: choose 1 to {max}", max = Shards::MAX)]
+#[error("a namespace cannot have {0} shards: choose 1 to {max}", max = Shards::MAX)]
 pub struct ShardsError(pub u32);
 
 impl Shards {
-    /// The most that a namespace may have. Three nodes of a dozen cores each are busy with as many leaders; each further one
-    /// costs heartbeats, memory and elections on three nodes, and a connection of every consumer.
+    /// Maximum shards per namespace. This many leaders keep three nodes with 12 cores each busy. Every further shard
+    /// costs heartbeats, memory and elections on three nodes, and one more connection per consumer.
     pub const MAX: u32 = 16;
-    /// What a namespace has that says nothing.
+    /// A single shard, the default.
     pub const ONE: Self = Self(1);
 
-    /// So many.
+    /// Validates a shard count.
     ///
     /// # Errors
-    /// [`ShardsError`] for 0 and beyond [`Self::MAX`].
+    /// [`ShardsError`] if `count` is 0 or greater than [`Self::MAX`].
     pub const fn new(count: u32) -> Result<Self, ShardsError> {
         if count == 0 || count > Self::MAX { Err(ShardsError(count)) } else { Ok(Self(count)) }
     }
 
-    /// How many.
+    /// Returns the number of shards.
     #[must_use]
     pub const fn count(self) -> u32 {
         self.0
     }
 
-    /// Whether there is a choice.
+    /// Returns whether there is more than one shard.
     #[must_use]
-    pub const fn are_several(self) -> bool {
+    pub const fn is_sharded(self) -> bool {
         self.0 > 1
     }
 
-    /// Their numbers.
+    /// Returns the shard numbers, which start at 0.
     #[must_use]
     pub fn numbers(self) -> std::ops::Range<u32> {
         0..self.0
     }
 
-    /// The shard that bytes belong on: the low 64 bits of their XXH3-128 (seed 0), modulo the number of shards.
+    /// Returns the shard for `bytes`: the low 64 bits of their XXH3-128 hash (seed 0), modulo the number of shards.
     #[must_use]
-    pub fn of_bytes(self, bytes: &[u8]) -> u32 {
+    pub fn shard_for_bytes(self, bytes: &[u8]) -> u32 {
         let hash = xxh3_128(bytes) & u128::from(u64::MAX);
-        self.of_hash(u64::try_from(hash).unwrap_or_default())
+        self.shard_for_hash(u64::try_from(hash).unwrap_or_default())
     }
 
-    /// The same, of the low 64 bits of the hash.
+    /// Returns the shard for the low 64 bits of an XXH3-128 hash.
     #[must_use]
-    pub fn of_hash(self, low: u64) -> u32 {
+    pub fn shard_for_hash(self, low: u64) -> u32 {
         u32::try_from(low % u64::from(self.0)).unwrap_or_default()
     }
 
-    /// The home of a topic: where it lives, unless it is spread by key.
+    /// Returns the home shard of a topic, which stores all of its messages unless the topic is spread by key.
     #[must_use]
-    pub fn home_of(self, topic: &str) -> u32 {
-        if self.are_several() { self.of_bytes(topic.as_bytes()) } else { 0 }
+    pub fn home_shard(self, topic: &str) -> u32 {
+        if self.is_sharded() { self.shard_for_bytes(topic.as_bytes()) } else { 0 }
     }
 
-    /// Where messages with this key of a spread topic lie. `None` for the empty key, which is none: on any shard.
+    /// Returns the shard for a message key of a spread topic. Returns `None` for the empty key: any shard will do.
     #[must_use]
-    pub fn of_key(self, key: &[u8]) -> Option<u32> {
-        (!key.is_empty()).then(|| self.of_bytes(key))
+    pub fn shard_for_key(self, key: &[u8]) -> Option<u32> {
+        (!key.is_empty()).then(|| self.shard_for_bytes(key))
     }
 
-    /// All of them in the order in which a change of a topic is made on each: its home first, which decides what is there.
+    /// Returns all shards in the order in which a change to a topic is applied. The home shard is first, because its
+    /// state of the topic is authoritative.
     pub fn home_first(self, topic: &str) -> impl DoubleEndedIterator<Item = u32> + use<> {
-        let home = self.home_of(topic);
+        let home = self.home_shard(topic);
         std::iter::once(home).chain(self.numbers().filter(move |shard| *shard != home))
     }
 }
@@ -93,23 +98,23 @@ impl From<Shards> for u32 {
     }
 }
 
-/// Which one of how many shards.
+/// Identifies one shard within its namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardPlace {
-    /// Its number, from 0.
+    /// The shard's number, starting at 0.
     pub shard: u32,
-    /// How many there are.
+    /// The number of shards in the namespace.
     pub shards: Shards,
 }
 
 impl ShardPlace {
-    /// The only one.
+    /// The shard of a namespace that has only one.
     pub const ONLY: Self = Self { shard: 0, shards: Shards::ONE };
 
-    /// Whether it is the home of a topic of that name.
+    /// Returns whether this is the home shard of `topic`.
     #[must_use]
     pub fn is_home_of(self, topic: &str) -> bool {
-        self.shards.home_of(topic) == self.shard
+        self.shards.home_shard(topic) == self.shard
     }
 }
 
@@ -123,24 +128,24 @@ impl Default for ShardPlace {
 mod tests {
     use super::*;
 
-    /// The values are those of the reference implementation (xxHash 0.8), `XXH3_128bits("orders", 6).low64` and so on.
+    /// Expected values come from the reference implementation (xxHash 0.8), `XXH3_128bits("orders", 6).low64` and so on.
     /// Clients in other languages rely on them.
     #[test]
-    fn where_things_belong_never_changes() {
+    fn shard_mapping_is_stable() {
         let four = Shards::new(4).unwrap();
-        let homes = ["orders", "invoices", "dead", "t"].map(|topic| four.home_of(topic));
+        let homes = ["orders", "invoices", "dead", "t"].map(|topic| four.home_shard(topic));
         assert_eq!(homes, [1, 2, 1, 1]);
-        assert_eq!(four.of_key(b"customer-7"), Some(3));
-        assert_eq!(four.of_key(b""), None);
+        assert_eq!(four.shard_for_key(b"customer-7"), Some(3));
+        assert_eq!(four.shard_for_key(b""), None);
     }
 
     #[test]
-    fn one_shard_is_the_home_of_everything_and_the_home_comes_first_of_several() {
+    fn home_first_lists_every_shard_starting_with_the_home() {
         assert!(ShardPlace::ONLY.is_home_of("orders"));
         assert_eq!([Shards::new(0), Shards::new(17)], [Err(ShardsError(0)), Err(ShardsError(17))]);
         let five = Shards::new(5).unwrap();
         let order: Vec<u32> = five.home_first("orders").collect();
-        assert_eq!(order[0], five.home_of("orders"));
+        assert_eq!(order[0], five.home_shard("orders"));
         let mut sorted = order;
         sorted.sort_unstable();
         assert_eq!(sorted, [0, 1, 2, 3, 4]);

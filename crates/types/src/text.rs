@@ -1,4 +1,5 @@
-//! What every checked text can do. In serde's formats it is a string, read without a copy on the way.
+//! Trait implementations shared by the validated string types (names, subjects and filters). They are serialized as
+//! plain strings and validated on deserialization, without an intermediate copy.
 
 use serde::Deserializer;
 use serde::de::{Error, Visitor};
@@ -6,7 +7,8 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::str::FromStr;
 
-/// Shows, parses, writes and reads a type that has `parse` and `as_str`; `parse` fails with the error.
+/// Implements `Display`, `FromStr`, `Serialize` and `Deserialize` for a type with `parse` and `as_str` methods.
+/// `$error` is the error type of `parse`.
 macro_rules! checked {
     ($text:ty, $error:ty) => {
         impl std::fmt::Display for $text {
@@ -38,21 +40,21 @@ macro_rules! checked {
 }
 pub(crate) use checked;
 
-/// Reads a string and checks it.
+/// Deserializes a string and parses it as `T`.
 pub(crate) fn deserialize<'de, D: Deserializer<'de>, T>(deserializer: D) -> Result<T, D::Error>
 where
     T: FromStr<Err: fmt::Display>,
 {
-    deserializer.deserialize_str(Checked(PhantomData))
+    deserializer.deserialize_str(ParseVisitor(PhantomData))
 }
 
-struct Checked<T>(PhantomData<T>);
+struct ParseVisitor<T>(PhantomData<T>);
 
-impl<T: FromStr<Err: fmt::Display>> Visitor<'_> for Checked<T> {
+impl<T: FromStr<Err: fmt::Display>> Visitor<'_> for ParseVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text")
+        f.write_str("a string")
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {

@@ -1,4 +1,4 @@
-//! Wall-clock time as replicated state sees it, and the seam through which anyone reads a clock.
+//! Wall-clock timestamps, and the traits for clocks and randomness that the simulator replaces.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -22,7 +22,7 @@ impl Millis {
         self.0
     }
 
-    /// This time moved by `by`, clamped at the end of time.
+    /// Returns this time plus `by`, saturating on overflow.
     #[must_use]
     pub fn after(self, by: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX)))
@@ -38,11 +38,11 @@ impl fmt::Display for Millis {
 /// The wall clock. Production reads the system's; the simulator reads a simulated one with jumps and drift.
 /// Monotonic time is tokio's everywhere.
 pub trait Clock: Send + Sync + 'static {
-    /// Now. May jump in either direction: nothing but [`Millis`] in a batch may depend on it.
+    /// Returns the current time. It may jump in either direction, so do not use it for timeouts.
     fn now(&self) -> Millis;
 }
 
-/// Randomness. Production reads the operating system's; the simulator hands in a seeded generator.
+/// A source of randomness. Production uses the operating system's; the simulator uses a seeded generator.
 pub trait Entropy: Send + Sync + 'static {
     /// The next 64 random bits.
     fn next_u64(&self) -> u64;

@@ -1,10 +1,10 @@
-//! The context of a trace, as it travels in a message's header (W3C Trace Context, level 1).
+//! The `traceparent` header, which carries the trace context of a message (W3C Trace Context, level 1).
 
 use std::fmt;
 use std::str::FromStr;
 use thiserror::Error;
 
-/// Which trace a message belongs to, and which span of it published it.
+/// The trace that a message belongs to, and the span that published the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TraceParent {
     trace: [u8; 16],
@@ -12,57 +12,57 @@ pub struct TraceParent {
     sampled: bool,
 }
 
-/// What is no `traceparent`.
+/// The value is not a valid `traceparent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "not a traceparent: it is 00-TRACE-SPAN-FLAGS in lower-case hexadecimal digits, 2, 32, 16 and 2 of them, neither id 0"
+    "invalid traceparent: expected 00-TRACE-SPAN-FLAGS with 2, 32, 16 and 2 lower-case hexadecimal digits, and non-zero ids"
 )]
 pub struct TraceParentError;
 
 impl TraceParent {
     /// The name of the header.
     pub const HEADER: &'static str = "traceparent";
-    /// Version 00 has so many bytes; later ones may have more.
+    /// Length of a version 00 header. Later versions may be longer.
     const BYTES: usize = 55;
 
-    /// A trace that begins here: both ids from these random bits. Bits that are all 0 are no id, so the lowest is set then.
+    /// Starts a new trace with ids made from the given random bits. An id of 0 is invalid, so it is replaced by 1.
     #[must_use]
-    pub fn begin(trace: [u64; 2], span: u64, sampled: bool) -> Self {
+    pub fn new_root(trace: [u64; 2], span: u64, sampled: bool) -> Self {
         let mut ids = [0; 16];
         ids[..8].copy_from_slice(&trace[0].to_be_bytes());
         ids[8..].copy_from_slice(&if trace == [0; 2] { 1 } else { trace[1] }.to_be_bytes());
         Self { trace: ids, span: span.max(1).to_be_bytes(), sampled }
     }
 
-    /// The trace.
+    /// Returns the trace id.
     #[must_use]
     pub fn trace(&self) -> [u8; 16] {
         self.trace
     }
 
-    /// The span that is the parent of what comes.
+    /// Returns the id of the parent span.
     #[must_use]
     pub fn span(&self) -> [u8; 8] {
         self.span
     }
 
-    /// Whether whoever began the trace wants it recorded.
+    /// Returns whether the originator of the trace wants it recorded.
     #[must_use]
     pub fn is_sampled(&self) -> bool {
         self.sampled
     }
 
-    /// Reads the value of a header.
+    /// Parses the value of a header.
     ///
     /// # Errors
-    /// [`TraceParentError`].
+    /// [`TraceParentError`] if the value is malformed or an id is 0.
     pub fn parse(value: &[u8]) -> Result<Self, TraceParentError> {
         let (known, more) = value.split_at_checked(Self::BYTES).ok_or(TraceParentError)?;
         let mut parts = known.split(|byte| *byte == b'-');
         let mut part = || parts.next().ok_or(TraceParentError);
         let version: [u8; 1] = hex(part()?)?;
         let (trace, span, flags) = (hex(part()?)?, hex(part()?)?, hex::<1>(part()?)?);
-        // A later version may have more behind a dash; 255 is none.
+        // Later versions may add fields after a dash. Version 255 is invalid.
         let fits = match version {
             [0] => more.is_empty(),
             [255] => false,
@@ -118,17 +118,17 @@ mod tests {
     const ONE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn what_is_written_is_read() {
+    fn traceparent_round_trips() {
         let one: TraceParent = ONE.parse().unwrap();
         assert_eq!((one.to_string().as_str(), one.is_sampled()), (ONE, true));
         assert_eq!(one.span(), 0x00f0_67aa_0ba9_02b7_u64.to_be_bytes());
-        let begun = TraceParent::begin([0, 0], 0, false);
+        let begun = TraceParent::new_root([0, 0], 0, false);
         assert_eq!(begun.to_string(), "00-00000000000000000000000000000001-0000000000000001-00");
         assert_eq!(begun.to_string().parse(), Ok(begun));
     }
 
     #[test]
-    fn a_later_version_may_have_more_and_this_one_not() {
+    fn only_later_versions_may_have_extra_fields() {
         let later = format!("{}-what-comes", ONE.replacen("00", "cc", 1));
         assert_eq!(TraceParent::parse(later.as_bytes()), ONE.parse());
         assert_eq!(TraceParent::parse(format!("{ONE}-more").as_bytes()), Err(TraceParentError));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_refused() {
+    fn malformed_traceparent_is_refused() {
         for bad in [
             "",
             "00",

@@ -1,7 +1,7 @@
 //! Changes of topics, subscriptions and bindings in a namespace with several shards.
 //!
-//! [`change_shards`] makes a change on one shard at a time. A node uses it for requests that name no shard. The Rust
-//! client uses it as well, because it numbers its changes, and numbers are counted per shard.
+//! [`change_shards`] applies a change to one shard at a time. A node uses it for requests that name no shard. The Rust
+//! client uses it too, because it gives its changes sequence numbers, and those are counted per shard.
 
 use crate::scope::Scope;
 use crate::v1;
@@ -20,17 +20,17 @@ pub trait ChangeRequest: prost::Message + Clone {
     fn shard(&self) -> Option<u32>;
 
     /// Session and sequence number of the change, if the caller numbers its changes.
-    fn number(&self) -> Option<v1::Number>;
+    fn number(&self) -> Option<v1::RequestId>;
 
-    /// The same change for this shard; `None` names no shard.
+    /// Sets the shard on which the change is made. `None` names no shard.
     #[must_use]
     fn with_shard(self, shard: Option<u32>) -> Self;
 
-    /// The same change with this session and sequence number.
+    /// Sets the session and sequence number of the change.
     #[must_use]
-    fn with_number(self, number: v1::Number) -> Self;
+    fn with_number(self, number: v1::RequestId) -> Self;
 
-    /// The subject of the change, which determines the shards that it concerns.
+    /// The object that is changed, which determines the affected shards.
     fn scope(&self) -> Scope<'_>;
 
     /// How many sequence numbers the change uses.
@@ -38,7 +38,7 @@ pub trait ChangeRequest: prost::Message + Clone {
         1
     }
 
-    /// The changes that together make this one, in order. Each of them has a scope of its own.
+    /// Splits the change into ordered steps, each with its own scope.
     fn steps(&self) -> Vec<Self> {
         vec![self.clone()]
     }
@@ -52,23 +52,24 @@ pub trait ChangeRequest: prost::Message + Clone {
 /// Why a change was not made on a shard.
 pub trait ChangeError: From<Refusal> {
     /// The reason of the shard's refusal; `None` if the change may have been made.
-    fn refused_because(&self) -> Option<Reason>;
+    fn refusal_reason(&self) -> Option<Reason>;
 }
 
 impl ChangeError for Refusal {
-    fn refused_because(&self) -> Option<Reason> {
+    fn refusal_reason(&self) -> Option<Reason> {
         Some(self.reason)
     }
 }
 
-/// Makes a change on every shard that it concerns, one shard at a time, and merges their responses.
+/// Applies a change to every affected shard, one shard at a time, and merges their responses.
 ///
-/// `is_spread` finds out whether a topic is spread over all shards; `None` means that its home shard does not have it.
-/// `change_shard` makes the change on one shard, which the request that it receives names too.
+/// `is_spread` looks up whether a topic is spread over all shards, and returns `None` if the topic does not exist on
+/// its home shard. `change_shard` applies the change to one shard. The request that it receives names that shard too.
 ///
 /// # Errors
-/// The first error of a shard: the shards before it keep the change, and the caller can repeat it. `WRONG_SHARD` if the change
-/// concerns a single shard that the caller has to name. A shard that has nothing to delete counts as done, unless all are.
+/// The first error from a shard. Earlier shards keep the change, and the caller can retry. `WRONG_SHARD` if the change
+/// affects a single shard that the caller must name. A shard with nothing to delete counts as success, unless no shard
+/// had anything to delete.
 pub async fn change_shards<Q, E, S, C>(
     request: &Q,
     shards: Shards,
@@ -91,7 +92,7 @@ where
         for shard in scope.shards(shards, spread)? {
             match change_shard(shard, step.clone().with_shard(Some(shard))).await {
                 Ok(response) => responses.push(response),
-                Err(error) if error.refused_because().is_some_and(|r| scope.is_already_deleted(r)) => {
+                Err(error) if error.refusal_reason().is_some_and(|r| scope.is_already_deleted(r)) => {
                     already_deleted = Some(error);
                 }
                 Err(error) => return Err(error),
@@ -104,7 +105,8 @@ where
     }
 }
 
-/// Implements [`ChangeRequest`]: the scope as an expression of the request, then the methods that have no common form.
+/// Implements [`ChangeRequest`]. Each entry gives the scope as an expression of the request, then any overridden
+/// methods.
 macro_rules! change_requests {
     ($($request:ident -> $response:ident, |$this:ident| $scope:expr $(, { $($methods:tt)* })?;)*) => {$(
         impl ChangeRequest for v1::$request {
@@ -118,16 +120,16 @@ macro_rules! change_requests {
                 self.shard
             }
 
-            fn number(&self) -> Option<v1::Number> {
-                self.number
+            fn number(&self) -> Option<v1::RequestId> {
+                self.request_id
             }
 
             fn with_shard(self, shard: Option<u32>) -> Self {
                 Self { shard, ..self }
             }
 
-            fn with_number(self, number: v1::Number) -> Self {
-                Self { number: Some(number), ..self }
+            fn with_number(self, number: v1::RequestId) -> Self {
+                Self { request_id: Some(number), ..self }
             }
 
             fn scope(&self) -> Scope<'_> {
@@ -160,7 +162,7 @@ change_requests! {
             1 + self.bindings.len() as u64
         }
 
-        /// The subscription without bindings, then the bindings of each topic.
+        /// First creates the subscription without bindings, then adds the bindings of each topic.
         fn steps(&self) -> Vec<Self> {
             let unbound = Self { bindings: Vec::new(), ..self.clone() };
             let mut steps = vec![unbound.clone()];
@@ -239,7 +241,7 @@ mod tests {
     use std::cell::RefCell;
     use std::future::ready;
 
-    /// Makes a change on three shards and returns the result with the shards that were asked, in order. `answer` is a shard's.
+    /// Applies a change to three shards that respond with `answer`. Returns the result and the requests sent, in order.
     async fn change<Q: ChangeRequest>(
         request: Q,
         spread: Option<bool>,
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_ends_a_change_and_a_shard_with_nothing_to_delete_does_not() {
+    async fn change_stops_at_refusal_but_skips_shards_with_nothing_to_delete() {
         let delete = v1::DeleteSubscriptionRequest { subscription: "s".to_owned(), ..Default::default() };
         let refuse = |shards: &'static [u32], reason| {
             move |shard| if shards.contains(&shard) { Err(reason) } else { Ok(Default::default()) }
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_subscription_is_created_on_all_shards_before_its_bindings_are_made_where_their_topics_are() {
+    async fn subscription_is_created_on_all_shards_before_its_bindings() {
         let binding = |topic: &str, filter: &str| v1::Binding {
             topic: topic.to_owned(),
             filter: filter.to_owned(),
@@ -298,7 +300,7 @@ mod tests {
         assert_eq!(create.sequence_numbers(), 4);
         let (done, asked) = change(create, Some(false), |_| Ok(Default::default())).await;
         assert!(done.is_ok());
-        let home = |topic| Shards::new(3).unwrap().home_of(topic);
+        let home = |topic| Shards::new(3).unwrap().home_shard(topic);
         assert_eq!(order(&asked), [0, 1, 2, home("a"), home("b")]);
         let filters: Vec<Vec<&str>> =
             asked.iter().map(|(_, r)| r.bindings.iter().map(|b| b.filter.as_str()).collect()).collect();
@@ -306,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_binding_that_starts_at_an_offset_concerns_one_shard() {
+    async fn binding_that_starts_at_an_offset_affects_one_shard() {
         let bind = |offset| v1::BindRequest {
             binding: Some(v1::Binding { topic: "a".to_owned(), ..Default::default() }),
             start: Some(v1::Start { from: Some(v1::start::From::Offset(offset)) }),

@@ -1,7 +1,8 @@
-//! How the generated services read and write messages: as tonic does it, after a look at those of which little could become much.
+//! The codec of the generated gRPC services. It works like tonic's, but first rejects requests that would use far more
+//! memory when decoded than on the wire.
 
-use crate::carried::PublishRequest;
-use crate::parts;
+use crate::decode_limits;
+use crate::raw_messages::PublishRequest;
 use crate::status::status_of;
 use bytes::Buf;
 use prost::Message;
@@ -12,7 +13,7 @@ use tonic::Status;
 use tonic::codec::{DecodeBuf, Decoder};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// Writes `T` and reads `U`.
+/// Encodes `T` and decodes `U`.
 pub(crate) struct Codec<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for Codec<T, U> {
@@ -29,35 +30,37 @@ where
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;
-    type Decoder = Careful<U>;
+    type Decoder = LimitedDecoder<U>;
 
     fn encoder(&mut self) -> ProstEncoder<T> {
         ProstEncoder::default()
     }
 
-    fn decoder(&mut self) -> Careful<U> {
-        Careful(ProstDecoder::default())
+    fn decoder(&mut self) -> LimitedDecoder<U> {
+        LimitedDecoder(ProstDecoder::default())
     }
 }
 
-/// Reads what is no more than a node takes.
-pub(crate) struct Careful<U>(ProstDecoder<U>);
+/// A decoder that limits the number of repeated elements in a request before decoding it.
+pub(crate) struct LimitedDecoder<U>(ProstDecoder<U>);
 
-impl<U: Message + Default + 'static> Decoder for Careful<U> {
+impl<U: Message + Default + 'static> Decoder for LimitedDecoder<U> {
     type Item = U;
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        // tonic has all of it in one piece.
-        if parts::are_too_many::<U>(message.chunk()).map_err(|refusal| status_of(&refusal))? {
+        // tonic buffers the complete message contiguously, so `chunk` returns all of it.
+        if decode_limits::has_too_many_elements::<U>(message.chunk())
+            .map_err(|refusal| status_of(&refusal))?
+        {
             if TypeId::of::<U>() != TypeId::of::<PublishRequest>() {
-                let text = "the request has too many parts: send less at a time";
+                let text = "the request has too many list elements: split it into smaller requests";
                 return Err(status_of(&Refusal::new(Reason::LimitReached, text)));
             }
-            let stand_in =
-                PublishRequest::stand_in(message.chunk()).map_err(|refusal| status_of(&refusal))?;
+            let substitute = PublishRequest::oversized_substitute(message.chunk())
+                .map_err(|refusal| status_of(&refusal))?;
             message.advance(message.remaining());
-            let decoded = U::decode(&stand_in[..]);
+            let decoded = U::decode(&substitute[..]);
             return decoded.map(Some).map_err(|error| Status::internal(error.to_string()));
         }
         self.0.decode(message)
@@ -68,15 +71,16 @@ impl<U: Message + Default + 'static> Decoder for Careful<U> {
 mod tests {
     use super::*;
     use crate::CLIENT_BYTES_MAX;
-    use crate::limits::PARTS_MAX;
+    use crate::limits::ELEMENTS_MAX;
     use crate::refusal_of;
     use futures::FutureExt;
     use quorate_fuzz::peak_bytes;
     use tonic::codec::{Codec as _, Streaming};
 
-    /// What is made of a request of eight megabytes that has this field over and over, empty, and the most that it takes, in bytes.
+    /// Decodes an 8 MB request that consists of empty repetitions of `field`. Returns the result and the peak memory
+    /// use in bytes.
     fn read<U: Message + Default + 'static>(field: char) -> (Result<U, Status>, usize) {
-        // Its prefix, which says the length, is text as well: so a string will do for a body.
+        // The length prefix is valid UTF-8 too, so a string can serve as the body.
         let body = format!("\0\0\u{7f}\u{7f}\u{7e}{}", format!("{field}\0").repeat(0x7f_7f7e / 2));
         let decoder = Codec::<(), U>::default().decoder();
         let mut requests = Streaming::new_request(decoder, body, None, Some(CLIENT_BYTES_MAX));
@@ -85,9 +89,9 @@ mod tests {
     }
 
     #[test]
-    fn of_a_request_with_millions_of_empty_parts_no_more_are_made_than_it_takes_to_refuse_it() {
+    fn request_with_millions_of_empty_elements_is_refused_with_bounded_memory() {
         let (publish, peak) = read::<PublishRequest>('\u{32}');
-        assert_eq!(publish.unwrap().more.len(), PARTS_MAX);
+        assert_eq!(publish.unwrap().extra_topics.len(), ELEMENTS_MAX);
         assert!(peak < 8 * CLIENT_BYTES_MAX, "{peak} bytes");
         let (subscription, peak) = read::<crate::v1::CreateSubscriptionRequest>('\u{22}');
         assert_eq!(refusal_of(&subscription.unwrap_err()).reason, Reason::LimitReached);

@@ -1,4 +1,4 @@
-//! A reader of protobuf's wire format (<https://protobuf.dev/programming-guides/encoding/>) that builds nothing.
+//! A reader of protobuf's wire format (<https://protobuf.dev/programming-guides/encoding/>) that does not allocate.
 
 /// One field of an encoded message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,11 +10,11 @@ pub(crate) struct Field<'a> {
     pub(crate) value: Option<u64>,
 }
 
-/// Broken encoding.
+/// The bytes are not valid protobuf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// The fields of an encoded message, in the order of the bytes. Ends after the first error.
+/// Iterates over the fields of an encoded message in wire order. Stops after the first error.
 #[derive(Clone, Debug)]
 pub(crate) struct Fields<'a>(&'a [u8]);
 
@@ -61,7 +61,7 @@ impl<'a> Fields<'a> {
                 (Some(self.take(length)?), None)
             }
             5 => self.take(4).map(|_| (None, None))?,
-            // Groups (3, 4) are older than this protocol: no client has a reason to send one.
+            // Groups (wire types 3 and 4) were deprecated before this protocol existed, so no client sends them.
             _ => return Err(Malformed),
         };
         Ok(Field { number, bytes, value })

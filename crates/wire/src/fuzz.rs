@@ -1,9 +1,9 @@
-//! Fuzz targets of this crate's decoders: see docs/fuzzing.md. Those of certificates are in `tls`.
+//! Fuzz targets for this crate's decoders: see docs/development/fuzzing.md. The targets for certificates are in `tls`.
 
-use crate::parted::Message as _;
-use crate::parts::Lists;
+use crate::decode_limits::RepeatedFields;
 use crate::status::{error_of, leader_of, refusal_of, refusal_of_error, status_with_leader};
-use crate::{MessageView, add_headers, carried, forward_error, headers, parse, refusal_of_forward, v1};
+use crate::vectored_body::Message as _;
+use crate::{MessageView, add_headers, forward_error, headers, parse, raw_messages, refusal_of_forward, v1};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_fuzz::{Source, peak_bytes, run};
@@ -27,114 +27,120 @@ fn message(source: &mut Source<'_>) -> v1::Message {
     }
 }
 
-/// What a node passes every other program can read, and reads as the node does.
+/// If a node accepts a message, a standard protobuf decoder accepts it too and reads the same values.
 #[test]
 fn fuzz_message() {
     run!(|source, seen| {
         let mut bytes = message(source).encode_to_vec();
         assert!(MessageView::parse(&bytes).is_ok());
-        seen.valid();
+        seen.count_valid();
         source.damage(&mut bytes);
         let (view, peak) = peak_bytes(|| MessageView::parse(&bytes));
-        assert_eq!(peak, 0, "a look costs no memory");
-        seen.damaged(view.is_ok());
+        assert_eq!(peak, 0, "parsing a view must not allocate");
+        seen.count_damaged(view.is_ok());
         headers(&bytes).for_each(drop);
         let Ok(view) = view else { return };
-        let built = v1::Message::decode(&bytes[..]).unwrap();
-        let seen_by_both = (view.subject, view.key, view.payload, view.message_id, view.headers);
-        let built_of =
-            (&*built.subject, &built.key[..], &built.payload[..], &*built.message_id, built.headers.len());
-        assert_eq!(seen_by_both, built_of);
+        let decoded = v1::Message::decode(&bytes[..]).unwrap();
+        let from_view = (view.subject, view.key, view.payload, view.message_id, view.headers);
+        let from_decoder = (
+            &*decoded.subject,
+            &decoded.key[..],
+            &decoded.payload[..],
+            &*decoded.message_id,
+            decoded.headers.len(),
+        );
+        assert_eq!(from_view, from_decoder);
         let numbers = (view.ttl_ms, view.deliver_at_ms, view.delay_ms);
-        assert_eq!(numbers, (built.ttl_ms, built.deliver_at_ms, built.delay_ms));
+        assert_eq!(numbers, (decoded.ttl_ms, decoded.deliver_at_ms, decoded.delay_ms));
         let found: Vec<(String, Bytes)> =
             headers(&bytes).map(|(name, value)| (name.to_owned(), Bytes::copy_from_slice(value))).collect();
         let wanted: Vec<(String, Bytes)> =
-            built.headers.iter().map(|h| (h.name.clone(), h.value.clone())).collect();
+            decoded.headers.iter().map(|h| (h.name.clone(), h.value.clone())).collect();
         assert_eq!(found, wanted);
         let added = add_headers(&bytes, vec![header(source)]);
         assert_eq!(MessageView::parse(&added).unwrap().headers, view.headers + 1);
     });
 }
 
+/// A decoded request has no more elements than were counted before decoding, and survives a round trip.
 #[test]
 fn fuzz_publish_request() {
     run!(|source, seen| {
         let messages = |source: &mut Source<'_>| {
             (0..source.below(3)).map(|_| message(source).encode_to_vec().into()).collect()
         };
-        let more = |source: &mut Source<'_>| carried::TopicMessages {
+        let more = |source: &mut Source<'_>| raw_messages::TopicMessages {
             topic: source.text().into(),
             messages: messages(source),
             mandatory: source.flip(),
         };
-        let request = carried::PublishRequest {
+        let request = raw_messages::PublishRequest {
             namespace: source.text(),
             session: source.number(),
             sequence: source.number(),
             topic: source.text(),
             messages: messages(source),
-            more: (0..source.below(3)).map(|_| more(source)).collect(),
+            extra_topics: (0..source.below(3)).map(|_| more(source)).collect(),
             commit: None,
             mandatory: source.flip(),
             shard: source.flip().then(|| source.byte().into()),
         };
-        seen.valid();
+        seen.count_valid();
         let mut bytes = request.encode_to_vec();
         source.damage(&mut bytes);
-        let read = carried::PublishRequest::decode(&bytes[..]);
-        seen.damaged(read.is_ok());
+        let read = raw_messages::PublishRequest::decode(&bytes[..]);
+        seen.count_damaged(read.is_ok());
         let Ok(read) = read else { return };
-        if let Ok(counted) = Lists::of::<carried::PublishRequest>().unwrap().count(&bytes) {
-            let topics = read.more.iter().map(|more| 1 + more.messages.len());
+        if let Ok(counted) = RepeatedFields::of::<raw_messages::PublishRequest>().unwrap().count(&bytes) {
+            let topics = read.extra_topics.iter().map(|more| 1 + more.messages.len());
             assert!(counted >= read.messages.len() + topics.sum::<usize>());
         }
         let mut parts = Parts::default();
         read.append(&mut parts);
         let again = parts.concat();
         assert_eq!(again, read.encode_to_vec());
-        assert_eq!(carried::PublishRequest::decode(again), Ok(read));
+        assert_eq!(raw_messages::PublishRequest::decode(again), Ok(read));
     });
 }
 
-/// What others say of a refusal is one, whatever they say.
+/// Every error from another process converts to a refusal, even if its reason code is corrupt.
 #[test]
 fn fuzz_refusal() {
     run!(|source, seen| {
-        let reason = *source.one(Reason::ALL).unwrap();
+        let reason = *source.choose(Reason::ALL).unwrap();
         let refusal = Refusal::new(reason, source.text());
         let leader = source.text();
         let status = status_with_leader(&refusal, Some(&leader));
         assert_eq!(refusal_of(&status), refusal);
         assert!(leader_of(&status).is_none_or(|named| named == leader));
-        seen.valid();
+        seen.count_valid();
         let mut code = reason.code().as_bytes().to_vec();
         source.damage(&mut code);
         let mut error = error_of(&refusal, Some(&leader));
         error.reason = String::from_utf8_lossy(&code).into_owned();
         let read = refusal_of_error(&error);
-        // A reason that is not known here is judged by its kind.
+        // An unknown reason is classified by the `retryable` flag.
         if Reason::from_code(&error.reason).is_none() {
             assert_eq!(read.is_retryable(), error.retryable);
         }
-        seen.damaged(read.reason == reason);
+        seen.count_damaged(read.reason == reason);
         let mut forwarded = forward_error(&refusal, None);
         forwarded.reason = error.reason;
         let _ = refusal_of_forward(&forwarded);
     });
 }
 
-/// Texts of a request become names, or a refusal that says why not.
+/// Every string in a request either parses or is refused with `INVALID_ARGUMENT`.
 #[test]
 fn fuzz_texts() {
     run!(|source, seen| {
         let mut bytes = source.text().into_bytes();
-        seen.valid();
+        seen.count_valid();
         source.damage(&mut bytes);
         let text = &*String::from_utf8_lossy(&bytes);
         let topic = parse::topic_of_bytes(&bytes);
         assert!(topic.as_ref().is_ok_and(|topic| topic.as_bytes() == bytes) || topic.is_err());
-        seen.damaged(topic.is_ok());
+        seen.count_damaged(topic.is_ok());
         let all = [
             parse::namespace(text).map(drop),
             parse::subscription(text).map(drop),

@@ -1,14 +1,14 @@
-//! Headers of a message that stays as it was encoded: those that it has, and those that are added to it.
+//! Reads and adds the headers of an encoded message without decoding the message.
 //!
-//! Fields that follow an encoded protobuf message are fields of it, and those that may be repeated add up: so headers are added
-//! by writing them behind it, without looking into it.
+//! In protobuf, fields appended to an encoded message become part of it, and repeated fields accumulate. Headers can
+//! therefore be added by appending their encoding.
 
 use crate::fields::Fields;
 use crate::v1;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
 
-/// The message with these headers after its own.
+/// Returns a copy of the encoded message with `headers` appended to its existing headers.
 #[must_use]
 pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {
     let added = v1::Message { headers, ..v1::Message::default() }.encode_to_vec();
@@ -18,8 +18,8 @@ pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {
     all.freeze()
 }
 
-/// Names and values of a message's headers, in order. Of one that is no message, or of a header whose name is no text,
-/// only what comes before.
+/// Iterates over the names and values of an encoded message's headers, in order. Stops at malformed bytes or at a
+/// header name that is not UTF-8.
 pub fn headers(message: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
     let fields = Fields::new(message).map_while(Result::ok);
     let headers = fields.filter(|field| field.number == 3).map_while(|field| field.bytes);
@@ -44,7 +44,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn headers_are_those_that_a_decoder_finds(
+        fn headers_match_prost_decoder(
             pairs in proptest::collection::vec((".{0,4}", proptest::collection::vec(any::<u8>(), 0..4)), 0..5), noise: Vec<u8>,
         ) {
             let wanted: Vec<v1::Header> =
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_added_after_those_of_the_message_and_nothing_else_changes() {
+    fn add_headers_appends_and_leaves_other_fields_unchanged() {
         let header = |name: &str| v1::Header { name: name.to_owned(), value: Bytes::from_static(b"value") };
         let with = |names: &[&str]| v1::Message {
             subject: "a.b".to_owned(),

@@ -1,11 +1,12 @@
-//! Connecting to hosts by name, also while names do not resolve.
+//! Connects to hosts by name, and falls back to cached addresses while DNS is unavailable.
 //!
-//! A cluster whose name service is down must still replace a leader that dies. For that, followers connect to each other, perhaps for
-//! the first time. So each process remembers where it last reached a host, whatever the connection was for.
+//! A cluster must be able to replace a dead leader while DNS is down. To do so, followers connect to each other,
+//! perhaps for the first time. Each process therefore remembers the address at which it last reached each host,
+//! whatever the connection was for.
 
 use futures::FutureExt;
 use futures::future::Shared;
-use quorate_types::probe;
+use quorate_types::simulation;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -15,10 +16,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// A name that takes longer to resolve is connected to where it was last reached. Resolvers answer within milliseconds, or give up after
-/// many seconds, while connecting to a peer may take one.
-const RESOLVE_WITHIN: Duration = Duration::from_millis(100);
-/// Hosts that are remembered. More than a node connects to; the limit is for programs that connect to ever new ones.
+/// If a lookup takes longer than this, the cached addresses are used. Resolvers either answer within milliseconds or
+/// fail after many seconds, and the timeout for connecting to a peer is one second.
+const RESOLVE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Maximum number of cached hosts. A node connects to fewer; the limit protects applications that keep connecting to
+/// new hosts.
 const HOSTS_MAX: usize = 1_024;
 
 /// The result of a lookup, for all callers that wait for it.
@@ -34,7 +36,8 @@ struct Host {
 }
 
 impl Host {
-    /// The addresses to try while the name does not resolve. The last good address is first, unless the host has moved since.
+    /// The addresses to try while the name does not resolve. The last good address is first, unless the host has moved
+    /// since.
     fn fallback(&self) -> Vec<SocketAddr> {
         let mut addresses = self.resolved.clone();
         match addresses.iter().position(|address| Some(*address) == self.reached) {
@@ -45,7 +48,7 @@ impl Host {
     }
 }
 
-/// Where hosts were last reached. Clones share what they know.
+/// A cache of the addresses at which hosts were last reached. Clones share the cache.
 #[derive(Clone, Default)]
 pub struct KnownAddresses(Arc<Mutex<BTreeMap<String, Host>>>);
 
@@ -72,11 +75,11 @@ impl KnownAddresses {
     {
         let found = match self.fallback(address).is_empty() {
             true => self.lookup(address, resolve).await?,
-            false if probe::planted("connect by name only") => resolve.await?,
-            false => match timeout(RESOLVE_WITHIN, self.lookup(address, resolve)).await {
+            false if simulation::bug_enabled("connect by name only") => resolve.await?,
+            false => match timeout(RESOLVE_TIMEOUT, self.lookup(address, resolve)).await {
                 Ok(Ok(found)) if !found.is_empty() => found,
                 _ => {
-                    probe::sometimes("connected without a name");
+                    simulation::reached("connected to a cached address");
                     tracing::debug!(
                         address,
                         "the name does not resolve: connecting to its last known addresses"
@@ -86,10 +89,10 @@ impl KnownAddresses {
             },
         };
         let mut failed = io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address"));
-        for place in found {
-            match connect(place).await {
+        for socket_addr in found {
+            match connect(socket_addr).await {
                 Ok(connected) => {
-                    self.update(address, |host| host.reached = Some(place));
+                    self.update(address, |host| host.reached = Some(socket_addr));
                     return Ok(connected);
                 }
                 Err(error) => failed = error,
@@ -102,7 +105,7 @@ impl KnownAddresses {
         self.lock().get(address).map(Host::fallback).unwrap_or_default()
     }
 
-    /// Waits for the lookup that runs for this host, or starts one.
+    /// Waits for the lookup in progress for this host, or starts one.
     async fn lookup(
         &self,
         address: &str,
@@ -152,7 +155,7 @@ mod tests {
 
     const PEER: &str = "node-2.example:7421";
 
-    fn place(port: u16) -> SocketAddr {
+    fn socket_addr(port: u16) -> SocketAddr {
         SocketAddr::from(([10, 0, 0, 2], port))
     }
 
@@ -160,7 +163,7 @@ mod tests {
         known: &KnownAddresses,
         resolve: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
     ) -> io::Result<SocketAddr> {
-        known.connect(PEER, resolve, |place| ready(Ok(place))).await
+        known.connect(PEER, resolve, |socket_addr| ready(Ok(socket_addr))).await
     }
 
     fn unresolved() -> io::Result<Vec<SocketAddr>> {
@@ -170,14 +173,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn host_is_reached_again_while_its_name_does_not_resolve() {
         let known = KnownAddresses::default();
-        assert!(connect(&known, ready(unresolved())).await.is_err(), "it was never reached");
-        assert_eq!(connect(&known, ready(Ok(vec![place(1)]))).await.unwrap(), place(1));
-        assert_eq!(connect(&known, ready(unresolved())).await.unwrap(), place(1));
-        // A resolver that hangs is given up soon, and asked only once at a time.
+        assert!(connect(&known, ready(unresolved())).await.is_err(), "the host has no cached address yet");
+        assert_eq!(connect(&known, ready(Ok(vec![socket_addr(1)]))).await.unwrap(), socket_addr(1));
+        assert_eq!(connect(&known, ready(unresolved())).await.unwrap(), socket_addr(1));
+        // A hanging lookup times out quickly, and only one lookup runs at a time.
         for _ in 0..3 {
-            let begun = tokio::time::Instant::now();
-            assert_eq!(connect(&known, pending()).await.unwrap(), place(1));
-            assert!(begun.elapsed() <= RESOLVE_WITHIN + Duration::from_millis(2));
+            let started = tokio::time::Instant::now();
+            assert_eq!(connect(&known, pending()).await.unwrap(), socket_addr(1));
+            assert!(started.elapsed() <= RESOLVE_TIMEOUT + Duration::from_millis(2));
         }
     }
 
@@ -185,44 +188,44 @@ mod tests {
     async fn host_that_has_moved_is_reached_at_its_new_address() {
         let known = KnownAddresses::default();
         for port in [1, 2] {
-            assert_eq!(connect(&known, ready(Ok(vec![place(port)]))).await.unwrap(), place(port));
+            assert_eq!(connect(&known, ready(Ok(vec![socket_addr(port)]))).await.unwrap(), socket_addr(port));
         }
-        assert_eq!(connect(&known, ready(unresolved())).await.unwrap(), place(2));
+        assert_eq!(connect(&known, ready(unresolved())).await.unwrap(), socket_addr(2));
     }
 
     const SLOW: Duration = Duration::from_secs(2);
 
-    async fn slowly(port: u16) -> io::Result<Vec<SocketAddr>> {
+    async fn resolve_slowly(port: u16) -> io::Result<Vec<SocketAddr>> {
         tokio::time::sleep(SLOW).await;
-        Ok(vec![place(port)])
+        Ok(vec![socket_addr(port)])
     }
 
     #[tokio::test(start_paused = true)]
     async fn late_answer_is_used_by_the_next_attempt() {
         let known = KnownAddresses::default();
-        connect(&known, ready(Ok(vec![place(1)]))).await.unwrap();
-        assert_eq!(connect(&known, slowly(2)).await.unwrap(), place(1));
+        connect(&known, ready(Ok(vec![socket_addr(1)]))).await.unwrap();
+        assert_eq!(connect(&known, resolve_slowly(2)).await.unwrap(), socket_addr(1));
         tokio::time::sleep(SLOW).await;
-        assert_eq!(connect(&known, slowly(2)).await.unwrap(), place(2));
+        assert_eq!(connect(&known, resolve_slowly(2)).await.unwrap(), socket_addr(2));
     }
 
     #[tokio::test(start_paused = true)]
     async fn new_host_is_reached_although_each_lookup_outlasts_an_attempt() {
         let known = KnownAddresses::default();
-        let attempt = || timeout(SLOW / 2, connect(&known, slowly(1)));
+        let attempt = || timeout(SLOW / 2, connect(&known, resolve_slowly(1)));
         assert!(attempt().await.is_err());
         tokio::time::sleep(SLOW).await;
-        assert_eq!(attempt().await.unwrap().unwrap(), place(1));
+        assert_eq!(attempt().await.unwrap().unwrap(), socket_addr(1));
     }
 
     #[tokio::test]
     async fn address_that_refuses_is_not_remembered() {
         let known = KnownAddresses::default();
         let refuse = |at: SocketAddr| async move {
-            if at == place(1) { Err(io::ErrorKind::ConnectionRefused.into()) } else { Ok(at) }
+            if at == socket_addr(1) { Err(io::ErrorKind::ConnectionRefused.into()) } else { Ok(at) }
         };
-        let reached = known.connect(PEER, ready(Ok(vec![place(1), place(2)])), refuse).await;
-        assert_eq!(reached.unwrap(), place(2));
-        assert_eq!(connect(&known, ready(unresolved())).await.unwrap(), place(2));
+        let reached = known.connect(PEER, ready(Ok(vec![socket_addr(1), socket_addr(2)])), refuse).await;
+        assert_eq!(reached.unwrap(), socket_addr(2));
+        assert_eq!(connect(&known, ready(unresolved())).await.unwrap(), socket_addr(2));
     }
 }

@@ -1,48 +1,47 @@
-//! What goes over the network: the protobuf interfaces of `proto/`, the conversions between them and
-//! [`quorate_types`], and the two seams through which every connection is made ([`Connect`]) or taken ([`Listen`]).
+//! The network layer: the protobuf APIs of `proto/`, conversions between them and [`quorate_types`], and the two traits
+//! through which every connection is opened ([`Connect`]) or accepted ([`Listen`]).
 //!
-//! Messages of users are carried as encoded bytes ([`carried`]): a client encodes them once, a node checks them
-//! without building them ([`MessageView`]), stores them and delivers them as they are.
+//! User messages are passed around as encoded bytes ([`raw_messages`]). A client encodes them once. A node validates
+//! them without decoding them ([`MessageView`]), then stores and delivers them unchanged.
 
-pub mod carried;
-pub mod parted;
 pub mod peer;
+pub mod raw_messages;
 pub mod v1;
+pub mod vectored_body;
 
 mod change;
 mod codec;
+mod decode_limits;
 mod fields;
-mod frame;
 #[cfg(test)]
 mod fuzz;
 mod headers;
 mod known_addresses;
 mod limits;
-mod link;
 mod net;
 mod parse;
-mod parts;
+mod peer_convert;
 mod ping;
 mod scope;
 mod status;
 mod tcp;
 mod tls;
+mod vectored_message;
 mod view;
 
 pub use change::{ChangeError, ChangeRequest, change_shards};
-pub use frame::InParts;
 pub use headers::{add_headers, headers};
 pub use known_addresses::KnownAddresses;
 pub use limits::{CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, PEER_BYTES_MAX};
-pub use link::{forward_error, member, refusal_of_forward, voter};
 pub use net::{
-    AddressError, Bound, ChannelOptions, Connect, Connection, ConnectionInfo, Listen, ServerOptions,
+    AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Listen, Listener, ServerOptions,
     endpoint, server,
 };
 pub use parse::{
     check_subject, filter, mark, message_view, namespace, producer, subject, subscription, topic,
     topic_of_bytes,
 };
+pub use peer_convert::{forward_error, member, refusal_of_forward, voter};
 pub use ping::ping;
 pub use scope::Scope;
 pub use status::{
@@ -51,4 +50,5 @@ pub use status::{
 };
 pub use tcp::TcpNet;
 pub use tls::{CertifiedNames, ClientFiles, ClientTls, KeyFiles, ServerFiles, ServerTls, TlsError, TlsNet};
+pub use vectored_message::VectoredMessage;
 pub use view::{MessageError, MessageView};

@@ -1,21 +1,22 @@
-//! Bounds of the protocol itself. What a shard accepts is in [`quorate_types::Limits`].
+//! Limits of the protocol itself. The limits that a shard enforces are in [`quorate_types::Limits`].
 
-/// Bytes of one message on the client services, in both directions. The largest legal publish (4 MiB) and any page of a
-/// listing fit twice.
+/// Maximum size of a gRPC message on the client services, in both directions. Twice the size of the largest valid
+/// publish (4 MiB) or of any page of a listing.
 pub const CLIENT_BYTES_MAX: usize = 8 << 20;
 
-/// Bytes of one message between nodes: an append of several entries of 4 MiB, or one snapshot chunk, with room for an
-/// operator who raises the entry limit.
+/// Maximum size of a gRPC message between nodes. Fits an append of several 4 MiB entries or one snapshot chunk, with
+/// headroom in case an operator raises the entry limit.
 pub const PEER_BYTES_MAX: usize = 64 << 20;
 
-/// Whatever may be repeated in one request, together. Of a publish a shard takes 10,000 messages, perhaps each to another topic, and
-/// 10,000 settlements, perhaps each of another consumer: what is beyond that by little is still refused by name.
-pub(crate) const PARTS_MAX: usize = 40_000;
+/// Maximum total number of elements in the repeated fields of one request. A shard accepts a publish with 10,000
+/// messages, each possibly for a different topic, and 10,000 settlements, each possibly for a different consumer. A
+/// request that is only slightly larger is still decoded, so that its refusal can name the limit.
+pub(crate) const ELEMENTS_MAX: usize = 40_000;
 
-/// Streams that one connection between nodes may have open at a time: two for each group that the other one leads, and one for each call
-/// that is passed on. Beyond it even a heartbeat would have to wait.
+/// Maximum number of concurrent streams on a connection between nodes. A node needs two for each group that the other
+/// node leads, and one for each forwarded call. At the limit, even heartbeats would have to wait.
 pub(crate) const PEER_STREAMS_MAX: u32 = 1 << 20;
 
-/// Streams that one connection of a client may have open at a time. tonic sets no limit of its own; HTTP/2 peers commonly allow 100 to
-/// 1,000, and a client library shares one connection among all its publishers and consumers.
+/// Maximum number of concurrent streams on a client connection. tonic sets no limit by default. HTTP/2 servers commonly
+/// allow 100 to 1,000, and a client library shares one connection among all its publishers and consumers.
 pub const CONCURRENT_STREAMS_MAX: u32 = 1_000;

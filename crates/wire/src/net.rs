@@ -1,5 +1,7 @@
-//! The seams through which every connection is made or taken. Production uses TCP ([`crate::TcpNet`]); the simulator
-//! hands in its own network. Nothing else in Quorate opens a socket.
+//! The traits through which nodes and clients open and accept connections, and their HTTP/2 settings.
+//!
+//! Production uses TCP ([`crate::TcpNet`]); the simulator supplies its own network. Nodes and the client
+//! library open sockets in no other way.
 
 use crate::limits::{CONCURRENT_STREAMS_MAX, PEER_STREAMS_MAX};
 use crate::tls::CertifiedNames;
@@ -17,74 +19,74 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::{Connected, Server};
 use tonic::transport::{Channel, Endpoint};
 
-/// Makes connections.
+/// Opens outgoing connections.
 pub trait Connect: Send + Sync + 'static {
-    /// A channel to `host:port`. It connects when first used, and again after its connection broke; calls on it fail at
-    /// once while it cannot. Cheap to clone: make one per peer and keep it.
+    /// Creates a channel to `host:port`. The channel connects on first use and reconnects after a failure. Calls fail
+    /// immediately while it cannot connect. Channels are cheap to clone: create one per peer and keep it.
     ///
     /// # Errors
-    /// [`AddressError`] when the address is none.
+    /// [`AddressError`] if the address is not `host:port`.
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError>;
 
-    /// Connects to `host:port` and hangs up: whether anybody listens there.
+    /// Checks whether a process listens on `host:port`, by connecting and disconnecting.
     ///
     /// # Errors
-    /// As connecting fails: [`io::ErrorKind::ConnectionRefused`] when the host is there and nobody listens.
+    /// The connection error. [`io::ErrorKind::ConnectionRefused`] means that the host is up but the port is closed.
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>>;
 }
 
-/// Takes connections.
+/// Accepts incoming connections.
 pub trait Listen: Send + Sync + 'static {
-    /// Binds `host:port`; port 0 takes a free one.
+    /// Binds `host:port`. Port 0 selects a free port.
     ///
     /// # Errors
-    /// The returned future fails as binding does: the port is in use, the host is not local.
-    fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Bound>>;
+    /// The returned future fails if the port is in use or the host is not local.
+    fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>>;
 }
 
-/// A bound address and what connects to it.
-pub struct Bound {
-    /// With the port that was given or taken.
+/// A bound address and its incoming connections.
+pub struct Listener {
+    /// The local address, with the port that was actually bound.
     pub address: SocketAddr,
-    /// Connections, for `serve_with_incoming`. Never ends; dropping it closes the port.
+    /// Accepted connections, for `serve_with_incoming`. The stream never ends. Dropping it closes the port.
     pub incoming: BoxStream<'static, io::Result<Connection>>,
 }
 
-impl fmt::Debug for Bound {
+impl fmt::Debug for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Bound").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("Listener").field("address", &self.address).finish_non_exhaustive()
     }
 }
 
-/// Not an address.
+/// A string is not a valid `host:port` address.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{address:?} is not an address: give host:port, as in 10.0.0.1:7400 or node-1.example:7400")]
+#[error("{address:?} is not an address: use host:port, for example 10.0.0.1:7400 or node-1.example:7400")]
 pub struct AddressError {
-    /// As given.
+    /// The invalid string.
     pub address: String,
 }
 
-/// How a channel behaves.
+/// Timeouts and flow control settings of a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChannelOptions {
     /// How long connecting may take.
     pub connect_timeout: Duration,
-    /// A ping is sent when nothing was heard for so long…
+    /// A ping is sent after this long without any incoming data.
     pub keep_alive_interval: Duration,
-    /// …and the connection is given up when it is not answered for so long. Without this a channel stays glued to a dead
-    /// connection until the kernel gives up, many minutes later.
+    /// The connection is closed if a ping is not answered within this time. Otherwise a channel would keep using a dead
+    /// connection until the kernel times it out, many minutes later.
     pub keep_alive_timeout: Duration,
-    /// Whether that is also done while nothing is awaited. Else a dead connection may be noticed only when it is used, a timeout
-    /// later.
+    /// Whether to send pings while no call is in progress. If not, a dead connection may be detected only when it is
+    /// next used, after a timeout.
     pub keep_alive_while_idle: bool,
-    /// HTTP/2 window of one stream: bytes that may be under way unread.
+    /// HTTP/2 flow control window of one stream: the number of bytes that may be sent but not yet read.
     pub stream_window_bytes: u32,
-    /// HTTP/2 window of the connection.
+    /// HTTP/2 flow control window of the connection.
     pub connection_window_bytes: u32,
 }
 
 impl ChannelOptions {
-    /// For clients: patient enough for links between continents.
+    /// Settings for clients. The timeouts are long enough for intercontinental links.
     #[must_use]
     pub const fn client() -> Self {
         Self {
@@ -97,9 +99,11 @@ impl ChannelOptions {
         }
     }
 
-    /// For nodes: a dead peer should be noticed within about one election timeout. Whatever is heard of it puts the next
-    /// ping off, so that connections with a heartbeat every second need none. Connections on which a follower may have to ask for
-    /// votes one day are left to TCP's own keep-alive, which wakes no process, and to the server's pings.
+    /// Settings for connections between nodes, which should detect a dead peer within about one election timeout.
+    ///
+    /// Any incoming data postpones the next ping, so a connection that carries a heartbeat every second sends no pings.
+    /// Idle connections, which a follower keeps in case it has to request votes, rely on the server's pings and on TCP
+    /// keepalive, which does not wake the process.
     #[must_use]
     pub const fn peer() -> Self {
         Self {
@@ -113,27 +117,29 @@ impl ChannelOptions {
     }
 }
 
-/// Two entries of the largest size may be under way on a stream: HTTP/2's 64 KiB would stop a pipeline at every round trip.
+/// Allows two log entries of the maximum size in flight on a stream. The HTTP/2 default of 64 KiB would stall the pipeline
+/// on every round trip.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-/// Two streams at full speed beside each other.
+/// Allows two streams to run at full speed at the same time.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// HTTP/2 frames of up to so many bytes are taken. With its 16 KiB, an entry of 4 MiB would be 256 system calls and as many turns
-/// of the scheduler on each side; larger than this, one message would hold up the others of its connection for too long.
+/// Maximum size of an incoming HTTP/2 frame. With the default of 16 KiB, a 4 MiB entry would cost 256 system calls and
+/// as many task wake-ups on each side. With larger frames, one message would delay the others on its connection for too
+/// long.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
 
-/// How a gRPC server behaves. The default is for clients.
+/// Settings of a gRPC server. The default is for the client port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerOptions {
-    /// Streams that one connection may have open at a time.
+    /// Maximum number of concurrent streams on one connection.
     pub concurrent_streams_max: u32,
-    /// As in [`ChannelOptions`].
+    /// See [`ChannelOptions::keep_alive_interval`].
     pub keep_alive_interval: Duration,
-    /// As in [`ChannelOptions`].
+    /// See [`ChannelOptions::keep_alive_timeout`].
     pub keep_alive_timeout: Duration,
-    /// As in [`ChannelOptions`].
+    /// See [`ChannelOptions::stream_window_bytes`].
     pub stream_window_bytes: u32,
-    /// As in [`ChannelOptions`].
+    /// See [`ChannelOptions::connection_window_bytes`].
     pub connection_window_bytes: u32,
 }
 
@@ -150,15 +156,15 @@ impl Default for ServerOptions {
 }
 
 impl ServerOptions {
-    /// For nodes.
+    /// Settings for the peer port.
     #[must_use]
     pub fn peer() -> Self {
         Self { concurrent_streams_max: PEER_STREAMS_MAX, ..Self::default() }
     }
 }
 
-/// A gRPC server with these settings, to which services are added. Each service's own decoding limit
-/// ([`crate::CLIENT_BYTES_MAX`], [`crate::PEER_BYTES_MAX`]) is set where it is made.
+/// Creates a gRPC server builder with these settings. The message size limit ([`crate::CLIENT_BYTES_MAX`],
+/// [`crate::PEER_BYTES_MAX`]) must be set on each service separately.
 #[must_use]
 pub fn server(options: &ServerOptions) -> Server {
     Server::builder()
@@ -170,7 +176,7 @@ pub fn server(options: &ServerOptions) -> Server {
         .initial_connection_window_size(options.connection_window_bytes)
 }
 
-/// The endpoint of a channel: what every implementation of [`Connect`] begins with.
+/// Creates the endpoint for a channel. Every implementation of [`Connect`] starts from this.
 ///
 /// # Errors
 /// [`AddressError`] when the address is not `host:port`.
@@ -194,13 +200,13 @@ pub fn endpoint(address: &str, options: &ChannelOptions) -> Result<Endpoint, Add
 trait Io: AsyncRead + AsyncWrite + Send {}
 impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 
-/// One accepted connection, of whatever network.
+/// An accepted connection, on a real or simulated network.
 pub struct Connection {
     io: Pin<Box<dyn Io>>,
     info: ConnectionInfo,
 }
 
-/// The client of a connection. Each request has it among its extensions.
+/// Describes the client of a connection. Every request has this in its extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionInfo {
     /// The client's address.
@@ -210,7 +216,8 @@ pub struct ConnectionInfo {
 }
 
 impl ConnectionInfo {
-    /// The address by which limits tell clients apart. For IPv6 it is the /64 prefix, because one host can use all addresses in it.
+    /// The address that identifies the client for per-address limits. For IPv6 it is the /64 prefix, because
+    /// one host can use every address in that prefix.
     #[must_use]
     pub fn source(&self) -> IpAddr {
         match self.remote.ip().to_canonical() {
@@ -227,9 +234,9 @@ impl Connection {
         Self { io: Box::pin(io), info }
     }
 
-    /// With the names of a certificate that was verified.
+    /// Records the names from the client's verified certificate.
     #[must_use]
-    pub(crate) fn certified(mut self, names: Option<CertifiedNames>) -> Self {
+    pub(crate) fn with_certified_names(mut self, names: Option<CertifiedNames>) -> Self {
         self.info.certified = names.map(Arc::new);
         self
     }

@@ -1,104 +1,100 @@
-//! From the texts of a request to checked names; what does not pass is a refusal that names it.
+//! Parses the strings of a request into validated names. An invalid string becomes an `INVALID_ARGUMENT` refusal.
 
 use crate::view::MessageView;
 use quorate_types::{
-    Filter, MarkName, NamespaceName, ProducerName, Reason, Refusal, Subject, SubscriptionName, TopicName,
+    Filter, MarkName, NamespaceName, ProducerName, Refusal, Subject, SubscriptionName, TopicName,
 };
-use std::fmt::Display;
 
-fn invalid(error: impl Display) -> Refusal {
-    Refusal::new(Reason::InvalidArgument, error.to_string())
-}
-
-/// A namespace; empty means `default`.
+/// Parses a namespace name. Empty means `default`.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the naming rule that is violated.
 pub fn namespace(name: &str) -> Result<NamespaceName, Refusal> {
     let name = if name.is_empty() { NamespaceName::DEFAULT } else { name };
-    NamespaceName::parse(name).map_err(invalid)
+    NamespaceName::parse(name).map_err(Refusal::invalid)
 }
 
-/// A topic.
+/// Parses a topic name.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the naming rule that is violated.
 pub fn topic(name: &str) -> Result<TopicName, Refusal> {
-    TopicName::parse(name).map_err(invalid)
+    TopicName::parse(name).map_err(Refusal::invalid)
 }
 
-/// A topic whose name was left as it came, and stays there.
+/// Validates a topic name given as raw bytes, without copying it.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the naming rule that is violated.
 pub fn topic_of_bytes(name: &[u8]) -> Result<&str, Refusal> {
-    let name = std::str::from_utf8(name).map_err(|_| invalid("the topic name is not UTF-8 text"))?;
-    TopicName::check(name).map_err(invalid)?;
+    let name = std::str::from_utf8(name).map_err(|_| Refusal::invalid("the topic name is not UTF-8 text"))?;
+    TopicName::check(name).map_err(Refusal::invalid)?;
     Ok(name)
 }
 
-/// A subscription.
+/// Parses a subscription name.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the naming rule that is violated.
 pub fn subscription(name: &str) -> Result<SubscriptionName, Refusal> {
-    SubscriptionName::parse(name).map_err(invalid)
+    SubscriptionName::parse(name).map_err(Refusal::invalid)
 }
 
-/// A mark of a subscription.
+/// Parses the name of a mark (a saved position of a subscription).
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the naming rule that is violated.
 pub fn mark(name: &str) -> Result<MarkName, Refusal> {
-    MarkName::parse(name).map_err(invalid)
+    MarkName::parse(name).map_err(Refusal::invalid)
 }
 
-/// A producer.
+/// Parses a producer name.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the naming rule that is violated.
 pub fn producer(name: &str) -> Result<ProducerName, Refusal> {
-    ProducerName::parse(name).map_err(invalid)
+    ProducerName::parse(name).map_err(Refusal::invalid)
 }
 
-/// A filter; empty means `#`.
+/// Parses a subject filter. Empty means `#`, which matches every subject.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the syntax rule that is violated.
 pub fn filter(text: &str) -> Result<Filter, Refusal> {
-    Filter::parse(if text.is_empty() { Filter::ALL } else { text }).map_err(invalid)
+    Filter::parse(if text.is_empty() { Filter::ALL } else { text }).map_err(Refusal::invalid)
 }
 
-/// A message's subject.
+/// Parses a message's subject.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the syntax rule that is violated.
 pub fn subject(text: &str) -> Result<Subject, Refusal> {
-    Subject::parse(text).map_err(invalid)
+    Subject::parse(text).map_err(Refusal::invalid)
 }
 
-/// A message's subject that stays where it is.
+/// Validates a message's subject without copying it.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the rule that it breaks.
+/// `INVALID_ARGUMENT`, stating the syntax rule that is violated.
 pub fn check_subject(text: &str) -> Result<(), Refusal> {
-    Subject::check(text).map_err(invalid)
+    Subject::check(text).map_err(Refusal::invalid)
 }
 
-/// Checks an encoded message and shows what routing needs.
+/// Validates an encoded message and returns a view of the fields that routing needs.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` when it is no well-formed message.
+/// `INVALID_ARGUMENT` if the message is malformed.
 pub fn message_view(bytes: &[u8]) -> Result<MessageView<'_>, Refusal> {
-    MessageView::parse(bytes).map_err(invalid)
+    MessageView::parse(bytes).map_err(Refusal::invalid)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_types::Reason;
 
     #[test]
-    fn empty_means_the_default_where_there_is_one() {
+    fn empty_string_parses_as_default_if_there_is_one() {
         assert_eq!(namespace("").unwrap().as_str(), "default");
         assert_eq!(filter("").unwrap().as_str(), "#");
         assert_eq!(subject("").unwrap().as_str(), "");

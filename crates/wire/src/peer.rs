@@ -1,5 +1,5 @@
-//! What nodes say to each other, `quorate.peer.v1`: generated from `proto/quorate/peer/v1`, where every message
-//! and field is described.
+//! The protocol between nodes, `quorate.peer.v1`. Generated from `proto/quorate/peer/v1`, which documents every message
+//! and field.
 
 #![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all, reason = "generated")]
 

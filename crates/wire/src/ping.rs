@@ -1,4 +1,4 @@
-//! Asks a server whether it answers at all.
+//! Checks whether a gRPC server responds.
 
 use http::uri::PathAndQuery;
 use tonic::client::Grpc;
@@ -9,15 +9,15 @@ use tonic_prost::ProstCodec;
 /// An empty request asks for the health of the whole server (gRPC Health Checking Protocol).
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 
-/// Returns when the server has said anything, whatever it was.
+/// Sends a health check and returns when the server responds, whatever health it reports.
 ///
 /// # Errors
-/// Why it cannot be reached. A process that hangs says nothing: bound the wait.
+/// The error if the server is unreachable. A hung server never responds, so the caller must set a timeout.
 pub async fn ping(channel: Channel) -> Result<(), Status> {
     let mut grpc = Grpc::new(channel);
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let path = PathAndQuery::from_static(HEALTH);
-    // Fields that a message does not know are skipped: the empty message reads every answer.
+    // Protobuf skips unknown fields, so any response decodes as the empty message.
     match grpc.unary::<(), (), _>(Request::new(()), path, ProstCodec::default()).await {
         Ok(_) => Ok(()),
         Err(status) if status.code() == Code::Unimplemented => Ok(()),

@@ -1,12 +1,12 @@
-//! The shards that a change concerns, and the order in which it is made on them.
+//! Determines the shards that a change affects, and the order in which it is applied to them.
 //!
-//! A change that fails on one shard stays on the shards before it. The order makes this visible, and lets the caller repeat the
-//! change: a topic exists if its home shard has it, so the home shard comes first when a topic is created and last when it is
-//! deleted.
+//! If a change fails on one shard, it remains applied on the earlier shards. The order is chosen so that the caller can
+//! see this and retry. A topic exists if it exists on its home shard (the shard that its name maps to), so the home
+//! shard is first when a topic is created and last when it is deleted.
 
 use quorate_types::{Reason, Refusal, Shards};
 
-/// The subject of a change.
+/// The object that a change applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope<'a> {
     /// A new topic: on all shards if it is spread by key, otherwise on its home shard.
@@ -30,7 +30,7 @@ pub enum Scope<'a> {
     DeleteSubscription,
     /// The deletion of a mark of a subscription.
     DeleteMark,
-    /// Something on a single shard that only the caller can know.
+    /// An object on a single shard, which the caller must name.
     OneShard,
 }
 
@@ -47,8 +47,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The shards that the change concerns, in order. `is_spread` is about [`Self::topic`]; `None` means that the home shard does
-    /// not have the topic.
+    /// The affected shards, in order. `is_spread` says whether [`Self::topic`] is spread over all shards; `None` means
+    /// that the topic does not exist on its home shard.
     ///
     /// # Errors
     /// `WRONG_SHARD` if the change concerns a single shard that the caller has to name.
@@ -56,13 +56,13 @@ impl<'a> Scope<'a> {
         let everywhere = is_spread == Some(true);
         match self {
             Self::CreateTopic { name, spread: true } => Ok(shards.home_first(name).collect()),
-            Self::CreateTopic { name, spread: false } => Ok(vec![shards.home_of(name)]),
+            Self::CreateTopic { name, spread: false } => Ok(vec![shards.home_shard(name)]),
             Self::Topic(name) | Self::DeleteBinding(name) if everywhere => {
                 Ok(shards.home_first(name).collect())
             }
-            Self::Topic(name) | Self::DeleteBinding(name) => Ok(vec![shards.home_of(name)]),
-            Self::Offset(name) if !everywhere => Ok(vec![shards.home_of(name)]),
-            Self::DeleteTopic(name) if is_spread == Some(false) => Ok(vec![shards.home_of(name)]),
+            Self::Topic(name) | Self::DeleteBinding(name) => Ok(vec![shards.home_shard(name)]),
+            Self::Offset(name) if !everywhere => Ok(vec![shards.home_shard(name)]),
+            Self::DeleteTopic(name) if is_spread == Some(false) => Ok(vec![shards.home_shard(name)]),
             Self::DeleteTopic(name) => Ok(shards.home_first(name).rev().collect()),
             Self::Subscription(Some(topic)) => Ok(shards.home_first(topic).collect()),
             Self::Subscription(None) | Self::DeleteSubscription | Self::DeleteMark => {
@@ -71,7 +71,7 @@ impl<'a> Scope<'a> {
             Self::Offset(_) | Self::OneShard => {
                 let count = shards.count();
                 let text = format!(
-                    "the namespace has {count} shards: name one, 0 to {} (offsets, producers and dead letters are counted per shard)",
+                    "the namespace has {count} shards: name a shard from 0 to {} (offsets, producers and dead letters are counted per shard)",
                     count - 1
                 );
                 Err(Refusal::new(Reason::WrongShard, text))
@@ -98,11 +98,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_comes_to_its_home_first_and_leaves_it_last() {
+    fn home_shard_is_first_on_create_and_last_on_delete() {
         let four = Shards::new(4).unwrap();
         let of =
             |scope: Scope<'_>, spread| scope.shards(four, Some(spread)).map_err(|refusal| refusal.reason);
-        // Its home is shard 2.
+        // The home shard of this topic is 2.
         let name = "invoices";
         assert_eq!(of(Scope::CreateTopic { name, spread: true }, false), Ok(vec![2, 0, 1, 3]));
         assert_eq!(of(Scope::CreateTopic { name, spread: false }, false), Ok(vec![2]));

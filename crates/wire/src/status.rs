@@ -1,7 +1,7 @@
-//! The one table between refusals and gRPC.
+//! Conversions between refusals and gRPC errors.
 //!
-//! A refusal goes over the wire as a status with its stable code in the metadata, or as a `quorate.v1.Error` where several
-//! operations share a stream. The gRPC code is for proxies and for clients that know nothing of Quorate.
+//! A refusal is sent as a gRPC status with its stable reason code in the metadata, or as a `quorate.v1.Error` if
+//! several operations share a stream. The gRPC code is for proxies and for generic gRPC clients.
 
 use crate::v1;
 use quorate_types::{Kind, Reason, Refusal};
@@ -13,14 +13,15 @@ use tonic::{Code, Status};
 pub const REASON_KEY: &str = "quorate-reason";
 /// Metadata key of the client address of the node to try next.
 pub const LEADER_KEY: &str = "quorate-leader";
-/// Metadata key of how long to wait before the same would be taken, in milliseconds.
+/// Metadata key of the time to wait before a retry can succeed, in milliseconds.
 pub const RETRY_AFTER_KEY: &str = "quorate-retry-after-ms";
 
 /// The text for `UNIMPLEMENTED`, which tonic sends without one.
-const UNKNOWN_CALL: &str = "the node does not know this call: it runs an older program; upgrade it";
+const UNKNOWN_CALL: &str =
+    "the node does not support this call because it runs an older version; upgrade the node";
 
-/// Longer texts are cut, since they may quote a client's input. Percent-encoded, a text then fits the 8 KiB of metadata that gRPC
-/// clients accept by default.
+/// Longer texts are truncated, since they may quote a client's input. Percent-encoded, a text then fits the 8 KiB of
+/// metadata that gRPC clients accept by default.
 const TEXT_BYTES_MAX: usize = 2 << 10;
 
 /// The gRPC code of a reason.
@@ -85,22 +86,22 @@ pub const fn code_of(reason: Reason) -> Code {
     }
 }
 
-/// The status that says this refusal.
+/// Converts a refusal to a gRPC status.
 #[must_use]
 pub fn status_of(refusal: &Refusal) -> Status {
     status_with_leader(refusal, None)
 }
 
-/// The same status, which says when to come again.
+/// Adds the time after which the client can retry to a status.
 #[must_use]
 pub fn with_retry_after(mut status: Status, wait: Duration) -> Status {
-    // Not before: a millisecond more is none too many.
+    // Round up, so that the client does not retry too early.
     let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).saturating_add(1);
     status.metadata_mut().insert(RETRY_AFTER_KEY, MetadataValue::from(ms));
     status
 }
 
-/// The status that says this refusal and names the node to try next, by its client address.
+/// Converts a refusal to a gRPC status that also has the client address of the node to try next.
 #[must_use]
 pub fn status_with_leader(refusal: &Refusal, leader: Option<&str>) -> Status {
     let text = &refusal.message[..refusal.message.floor_char_boundary(TEXT_BYTES_MAX)];
@@ -113,13 +114,13 @@ pub fn status_with_leader(refusal: &Refusal, leader: Option<&str>) -> Status {
     status
 }
 
-/// The refusal that a status says. One without a reason (from a proxy, or from the transport itself), or with a reason newer
-/// than this program, is judged by its gRPC code.
+/// Converts a gRPC status to a refusal. If the status has no reason (it is from a proxy or the transport), or a reason
+/// that this version does not know, the reason is derived from the gRPC code.
 #[must_use]
 pub fn refusal_of(status: &Status) -> Refusal {
     let code = status.metadata().get(REASON_KEY).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let reason = reason_or(code, reason_of_code(status.code()));
-    // Nobody wrote that one: the node has no such method.
+    // tonic generates this status, without a text, if the node has no such method.
     let text = if status.code() == Code::Unimplemented { UNKNOWN_CALL } else { status.message() };
     Refusal::new(reason, text)
 }
@@ -130,7 +131,7 @@ pub fn leader_of(status: &Status) -> Option<&str> {
     status.metadata().get(LEADER_KEY).and_then(|v| v.to_str().ok())
 }
 
-/// The refusal as it is said inside of a stream.
+/// Converts a refusal to the error message that is used inside a stream.
 #[must_use]
 pub fn error_of(refusal: &Refusal, leader: Option<&str>) -> v1::Error {
     v1::Error {
@@ -141,7 +142,8 @@ pub fn error_of(refusal: &Refusal, leader: Option<&str>) -> v1::Error {
     }
 }
 
-/// The refusal that an error inside of a stream says. Of a reason newer than this program it is known whether it is retryable.
+/// Converts an in-stream error to a refusal. A reason that this version does not know is classified by the `retryable`
+/// flag.
 #[must_use]
 pub fn refusal_of_error(error: &v1::Error) -> Refusal {
     let unknown = if error.retryable { Reason::Unavailable } else { Reason::InvalidArgument };
@@ -152,8 +154,8 @@ pub(crate) fn reason_or(code: &str, unknown: Reason) -> Reason {
     Reason::from_code(code).unwrap_or(unknown)
 }
 
-/// What a bare gRPC code most likely means. The transport reports broken connections as Unknown, Internal or Cancelled, and a
-/// message beyond the decoding limit as `OutOfRange`.
+/// The most likely reason for a bare gRPC code. The transport reports broken connections as Unknown, Internal or
+/// Cancelled, and a message above the decoding limit as `OutOfRange`.
 const fn reason_of_code(code: Code) -> Reason {
     match code {
         Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition => {
@@ -187,9 +189,10 @@ mod tests {
     }
 
     #[test]
-    fn a_status_that_lost_its_metadata_keeps_its_kind() {
+    fn status_without_metadata_keeps_its_kind() {
         for &reason in Reason::ALL {
-            // The one code that serves both kinds: a client may retry a limit in vain, but must never give up an overload.
+            // `ResourceExhausted` covers both kinds. A needless retry at a limit is harmless, but an overload must always
+            // be retried.
             let limits = [Reason::LimitReached, Reason::BacklogFull];
             let exempt = limits.contains(&reason) || reason == Reason::StorageFailed;
             let bare = Status::new(code_of(reason), "x");
@@ -198,13 +201,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_know_a_call_runs_an_older_program() {
+    fn unimplemented_status_means_older_version() {
         let refusal = refusal_of(&Status::new(Code::Unimplemented, ""));
         assert_eq!(refusal, Refusal::new(Reason::Upgrading, UNKNOWN_CALL));
     }
 
     #[test]
-    fn the_leader_is_named_when_it_can_be() {
+    fn status_includes_leader_address_if_valid() {
         let refusal = Refusal::new(Reason::NotLeader, "ask the leader");
         assert_eq!(leader_of(&status_with_leader(&refusal, Some("10.0.0.2:7400"))), Some("10.0.0.2:7400"));
         assert_eq!(leader_of(&status_of(&refusal)), None);
@@ -213,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_reason_in_a_stream_is_judged_by_its_kind() {
+    fn unknown_in_stream_reason_uses_retryable_flag() {
         let newer =
             |retryable| v1::Error { reason: "FROM_THE_FUTURE".into(), retryable, ..Default::default() };
         assert!(refusal_of_error(&newer(true)).is_retryable());

@@ -1,7 +1,7 @@
-//! The network of production.
+//! The production network: plain TCP.
 
 use crate::known_addresses::KnownAddresses;
-use crate::net::{AddressError, Bound, ChannelOptions, Connect, Connection, Listen, endpoint};
+use crate::net::{AddressError, ChannelOptions, Connect, Connection, Listen, Listener, endpoint};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use http::Uri;
@@ -14,16 +14,16 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tonic::transport::Channel;
 
-/// TCP, with small writes sent at once.
+/// TCP with `TCP_NODELAY`, so that small writes are sent immediately.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpNet;
 
-/// How long accepting rests after an error that is not the connection's own (file descriptors run out): trying again at once
-/// would spin.
+/// Pause after an accept error that is not specific to one connection, such as running out of file descriptors.
+/// Retrying immediately would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// After five seconds of silence it is probed three times.
-const WATCHED: TcpKeepalive = TcpKeepalive::new()
+/// TCP keepalive settings: after five idle seconds, the kernel sends up to three probes, one per second.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(5))
     .with_interval(Duration::from_secs(1))
     .with_retries(3);
@@ -38,36 +38,37 @@ impl Connect for TcpNet {
     }
 }
 
-/// Where this process last reached each host. For all networks of the process, since they all ask the same name service.
-static KNOWN: LazyLock<KnownAddresses> = LazyLock::new(KnownAddresses::default);
+/// The address at which this process last reached each host. The cache is global because all connections of the process
+/// use the same resolver.
+static KNOWN_ADDRESSES: LazyLock<KnownAddresses> = LazyLock::new(KnownAddresses::default);
 
-/// A connection to `host:port`, also while names do not resolve, if the host was reached before.
+/// Connects to `host:port`. Works while DNS is down if the host was reached before.
 async fn connect_by_name(address: &str) -> io::Result<TcpStream> {
-    if let Ok(place) = address.parse::<SocketAddr>() {
-        return TcpStream::connect(place).await;
+    if let Ok(socket_addr) = address.parse::<SocketAddr>() {
+        return TcpStream::connect(socket_addr).await;
     }
     let name = address.to_owned();
     let resolve = async move { lookup_host(name).await.map(Iterator::collect) };
-    KNOWN.connect(address, resolve, TcpStream::connect::<SocketAddr>).await
+    KNOWN_ADDRESSES.connect(address, resolve, TcpStream::connect::<SocketAddr>).await
 }
 
 async fn connect(uri: Uri) -> io::Result<TokioIo<TcpStream>> {
     Ok(TokioIo::new(dial(&uri).await?))
 }
 
-/// A connection to the host and port of `uri`, which the kernel watches while it is idle: another end that is gone without a word
-/// is noticed after eight seconds.
+/// Connects to the host and port of `uri` with TCP keepalive enabled, so that an idle connection to a dead host fails
+/// after eight seconds.
 pub(crate) async fn dial(uri: &Uri) -> io::Result<TcpStream> {
     let no_address = || io::Error::new(io::ErrorKind::InvalidInput, format!("{uri} has no host and port"));
     let authority = uri.authority().ok_or_else(no_address)?;
     let stream = connect_by_name(authority.as_str()).await?;
     stream.set_nodelay(true)?;
-    SockRef::from(&stream).set_tcp_keepalive(&WATCHED)?;
+    SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
     Ok(stream)
 }
 
 impl Listen for TcpNet {
-    fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Bound>> {
+    fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
             let listener = TcpListener::bind(address).await?;
             let address = listener.local_addr()?;
@@ -75,28 +76,28 @@ impl Listen for TcpNet {
                 let connection = accept(&listener).await;
                 Some((Ok(connection), listener))
             });
-            Ok(Bound { address, incoming: incoming.boxed() })
+            Ok(Listener { address, incoming: incoming.boxed() })
         })
     }
 }
 
-/// The next connection, whatever happens meanwhile: an error of one connection must not close the port.
+/// Accepts the next connection and ignores errors, because one failed connection must not close the port.
 async fn accept(listener: &TcpListener) -> Connection {
     loop {
         match listener.accept().await {
             Ok((stream, remote)) => {
-                // Fails only on a socket that is gone already; the first read will say so.
+                // This fails only if the socket is already closed.
                 if stream.set_nodelay(true).is_ok() {
                     return Connection::new(stream, remote);
                 }
             }
-            Err(error) if is_of_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
     }
 }
 
-fn is_of_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_kernel_watches_a_connection_that_was_dialled() {
+    async fn outgoing_connection_has_tcp_keepalive() {
         let bound = TcpNet.bind("127.0.0.1:0").await.unwrap();
         let uri = Uri::try_from(format!("http://{}", bound.address)).unwrap();
         let stream = dial(&uri).await.unwrap();

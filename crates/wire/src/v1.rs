@@ -1,9 +1,10 @@
-//! The public interface, `quorate.v1`: generated from `proto/quorate/v1`, where every message and field is
-//! described.
+//! The public API, `quorate.v1`. Generated from `proto/quorate/v1`, which documents every message and field.
+//!
+//! The types that contain user messages are hand-written: see [`crate::raw_messages`].
 
 #![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all, reason = "generated")]
 
-pub use crate::carried::{PublishRequest, Run, TopicMessages};
+pub use crate::raw_messages::{PublishRequest, Run, TopicMessages};
 pub use prost_types::FieldMask;
 
 tonic::include_proto!("quorate.v1");

@@ -1,18 +1,18 @@
-//! A look into an encoded message.
+//! Validates an encoded message and borrows its fields without allocating.
 
 use crate::fields::{Field, Fields, Malformed};
 use thiserror::Error;
 
-/// Why bytes are no message.
+/// Why bytes are not a valid message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum MessageError {
-    /// Cut short, or not protobuf.
+    /// The bytes are truncated or are not protobuf.
     #[error("the message is not a well-formed quorate.v1.Message")]
     Malformed,
     /// A text field that is not UTF-8.
     #[error("the message's {field} is not UTF-8 text")]
     NotText {
-        /// Which one.
+        /// Name of the field.
         field: &'static str,
     },
 }
@@ -23,35 +23,35 @@ impl From<Malformed> for MessageError {
     }
 }
 
-/// An encoded `quorate.v1.Message` that was checked: every decoder of that message will accept it. Costs no allocation.
+/// A validated, encoded `quorate.v1.Message`. Every protobuf decoder will accept the bytes. The view does not allocate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageView<'a> {
-    /// Its routing key, not yet checked against the rules of subjects.
+    /// The subject (routing key), not yet checked against the syntax of subjects.
     pub subject: &'a str,
-    /// Its key.
+    /// The message key.
     pub key: &'a [u8],
-    /// Its payload.
+    /// The message body.
     pub payload: &'a [u8],
-    /// The publisher's id for it.
+    /// The ID that the publisher gave the message.
     pub message_id: &'a str,
-    /// How many headers it has.
+    /// Number of headers.
     pub headers: usize,
-    /// Its time to live; 0: none.
+    /// Time to live in milliseconds. 0 means no expiry.
     pub ttl_ms: u64,
-    /// When it is to be delivered; 0: at once.
+    /// Scheduled delivery time in milliseconds since the Unix epoch. 0 means immediately.
     pub deliver_at_ms: u64,
-    /// The same, counted from when it is stored.
+    /// Delivery delay in milliseconds, counted from when the message is stored.
     pub delay_ms: u64,
-    /// Its priority, not yet checked.
+    /// The priority, not yet checked against its range.
     pub priority: u64,
 }
 
 impl<'a> MessageView<'a> {
-    /// Walks over the bytes once. As in every protobuf decoder, the last one of a repeated plain field counts, and unknown
-    /// fields are passed over.
+    /// Parses the bytes in one pass. As in every protobuf decoder, the last occurrence of a non-repeated field wins,
+    /// and unknown fields are skipped.
     ///
     /// # Errors
-    /// [`MessageError`] when a decoder could refuse the bytes.
+    /// [`MessageError`] if any decoder could reject the bytes.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, MessageError> {
         let mut view = Self::default();
         for field in Fields::new(bytes) {
@@ -103,7 +103,7 @@ fn text<'a>(field: Field<'a>, name: &'static str) -> Result<&'a str, MessageErro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{carried, v1};
+    use crate::{raw_messages, v1};
     use bytes::Bytes;
     use prost::Message as _;
 
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_shows_what_the_decoder_would_build() {
+    fn view_matches_decoded_message() {
         let encoded = message().encode_to_vec();
         let view = MessageView::parse(&encoded).unwrap();
         assert_eq!((view.subject, view.key, view.message_id), ("orders.7.packed", &b"7"[..], "ü"));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_pass_decode_and_bytes_that_do_not_decode_never_pass() {
+    fn view_rejects_all_bytes_that_prost_rejects() {
         let encoded = message().encode_to_vec();
         for at in 0..encoded.len() {
             for flip in [0x01, 0x08, 0x80] {
@@ -150,14 +150,14 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_not_utf8_is_named() {
+    fn utf8_error_names_the_field() {
         let bytes = [0x0a, 1, 0xff];
         assert_eq!(MessageView::parse(&bytes), Err(MessageError::NotText { field: "subject" }));
         let header = [0x1a, 3, 0x0a, 1, 0xff];
         assert_eq!(MessageView::parse(&header), Err(MessageError::NotText { field: "header name" }));
     }
 
-    /// The request as other languages' stubs build it.
+    /// The request as the generated code of other languages defines it, with nested messages.
     #[derive(Clone, PartialEq, prost::Message)]
     struct BuiltRequest {
         #[prost(string, tag = "1")]
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn carried_messages_are_the_same_bytes_as_built_ones() {
+    fn raw_request_encodes_like_generated_request() {
         let (namespace, topic) = ("n".to_owned(), "t".to_owned());
         let built = BuiltRequest {
             namespace: namespace.clone(),
@@ -202,19 +202,19 @@ mod tests {
             messages.iter().map(|m| Bytes::from(m.encode_to_vec())).collect::<Vec<_>>()
         };
         let messages = encoded(&built.more[0].messages);
-        let more = carried::TopicMessages { topic: "u".into(), messages, mandatory: true };
-        let carried = carried::PublishRequest {
+        let more = raw_messages::TopicMessages { topic: "u".into(), messages, mandatory: true };
+        let carried = raw_messages::PublishRequest {
             namespace,
             session: 3,
             sequence: 4,
             topic,
             messages: encoded(&built.messages),
-            more: vec![more],
+            extra_topics: vec![more],
             commit: None,
             mandatory: true,
             shard: None,
         };
         assert_eq!(carried.encode_to_vec(), built.encode_to_vec());
-        assert_eq!(carried::PublishRequest::decode(&built.encode_to_vec()[..]), Ok(carried));
+        assert_eq!(raw_messages::PublishRequest::decode(&built.encode_to_vec()[..]), Ok(carried));
     }
 }

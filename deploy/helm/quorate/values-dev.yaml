@@ -1,4 +1,4 @@
-# For a laptop or a test cluster: three small nodes, on one machine if need be, without encryption.
+# For a laptop or a test cluster: three small nodes that may share one machine, without TLS and authentication.
 insecure: true
 antiAffinity: preferred
 resources:

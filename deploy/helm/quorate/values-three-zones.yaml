@@ -1,2 +1,2 @@
-# One node in each of three zones: the loss of a zone is the loss of a minority.
+# One node in each of three zones, so that a majority survives the loss of a zone.
 zoneSpread: DoNotSchedule

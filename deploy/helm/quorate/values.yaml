@@ -4,12 +4,12 @@ image:
   repository: quorate
   # Empty: the chart's appVersion.
   tag: ""
-  # sha256:…; wins over the tag. Set it in production, because a tag can move between the starts of two pods.
+  # sha256:…; overrides the tag. Set it in production, because a tag can move between the starts of two pods.
   digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes. Nodes beyond firstNodes join the running cluster (see "Scaling" in README.md).
+# The number of nodes. Nodes beyond firstNodes join the running cluster (see "Scale" in README.md).
 replicas: 3
 # The number of nodes that form the cluster; all of them must be up for that. Never change it after the first installation.
 firstNodes: 3
@@ -28,7 +28,7 @@ config:
 # Must be true if authentication is off. Anybody who can reach a port then has full access.
 insecure: false
 
-# The Service that leads clients to any ready node.
+# The Service that routes clients to any ready node.
 service:
   # ClusterIP, or LoadBalancer or NodePort for clients outside Kubernetes.
   type: ClusterIP
@@ -136,6 +136,6 @@ monitoring:
   # ServiceMonitor, PrometheusRule and a dashboard; needs the Prometheus operator.
   enabled: false
   interval: 15s
-  # Labels by which Prometheus and Grafana find them.
+  # Labels that your Prometheus and Grafana use to select these objects.
   labels: {}
   dashboardLabels: { grafana_dashboard: "1" }

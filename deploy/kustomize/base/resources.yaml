@@ -337,7 +337,7 @@ spec:
                   - --local
                   - --unless-all-stop
                   - --timeout=600s
-                  - --lasts=1530s
+                  - --expires-after=1530s
           resources:
             limits:
               cpu: '2'

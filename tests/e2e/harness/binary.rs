@@ -1,4 +1,4 @@
-//! The binary under test.
+//! Finds, builds and runs the `quorate` binary under test.
 
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
@@ -7,26 +7,27 @@ use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
 
-/// How a command of the binary ended.
+/// The exit code and output of a `quorate` command.
 #[derive(Debug)]
-pub struct Finished {
+pub struct CommandOutput {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
 }
 
-/// A command that takes longer hangs. The longest deadline of the program is a third of this, except in `quorate prove`.
-const COMMAND_LIMIT: Duration = Duration::from_secs(60);
+/// A command that takes longer is considered hung. The binary's longest timeout is a third of this, except in `quorate
+/// prove`.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where cargo puts the binaries of the profile under which this test was built.
+/// Returns cargo's output directory for the profile with which this test was built.
 pub fn target_directory() -> PathBuf {
     // target/<profile>/deps/e2e-<hash>
-    let test = std::env::current_exe().expect("a process knows its executable");
+    let test = std::env::current_exe().expect("the path of the test executable is available");
     test.ancestors().nth(2).expect("tests are in target/<profile>/deps").to_owned()
 }
 
-/// The `quorate` binary. `cargo test --workspace` builds it, because the command line has tests of its own. When only this test
-/// is built, the binary is built here.
+/// Returns the path of the `quorate` binary, and builds it first if it is out of date. `cargo test --workspace` has
+/// already built it for the command-line tests.
 pub fn quorate() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
@@ -40,18 +41,20 @@ pub fn quorate() -> &'static Path {
 
 fn build() -> Result<()> {
     let mut cargo = Command::new(env!("CARGO"));
-    // The same selection as in `cargo test --workspace`: another one would compile the dependencies with other features.
+    // Select the same packages as `cargo test --workspace`. Otherwise dependencies would be rebuilt with other
+    // features.
     cargo.args(["test", "--workspace", "--no-run", "--test", "command_line"]).current_dir(root());
     // `cargo test` describes the package of this test in these variables. Some build scripts read them, and would run again.
-    let of_this_test = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(of_this_test)) {
+    let is_package_variable =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_package_variable)) {
         cargo.env_remove(name);
     }
     if target_directory().ends_with("release") {
         cargo.arg("--release");
     }
     let status = cargo.stdin(Stdio::null()).status().context("running cargo")?;
-    ensure!(status.success(), "cargo test --no-run ended with {status}");
+    ensure!(status.success(), "cargo test --no-run failed with {status}");
     Ok(())
 }
 
@@ -62,20 +65,22 @@ fn root() -> PathBuf {
 /// Folders whose files are not part of the binary.
 const NOT_SHIPPED: &[&str] = &["tests", "benches", "examples"];
 
-/// A test against yesterday's binary proves nothing about today's sources.
+/// Whether the binary is missing or older than a source file. Testing a stale binary would prove nothing.
 fn is_older_than_sources(binary: &Path) -> bool {
     let built = binary.metadata().and_then(|m| m.modified());
-    built
-        .map_or(true, |built| newest(&root().join("crates")).max(newest(&root().join("proto"))) > Some(built))
+    built.map_or(true, |built| {
+        newest_source_time(&root().join("crates")).max(newest_source_time(&root().join("proto")))
+            > Some(built)
+    })
 }
 
-fn newest(directory: &Path) -> Option<SystemTime> {
+fn newest_source_time(directory: &Path) -> Option<SystemTime> {
     let entries = std::fs::read_dir(directory).ok()?.flatten().map(|e| e.path());
     let times = entries.filter_map(|path| {
         let relevant = path.extension().is_some_and(|e| e == "rs" || e == "proto");
         if path.is_dir() {
             let is_shipped = !NOT_SHIPPED.iter().any(|folder| path.ends_with(folder));
-            is_shipped.then(|| newest(&path)).flatten()
+            is_shipped.then(|| newest_source_time(&path)).flatten()
         } else {
             path.metadata().and_then(|m| m.modified()).ok().filter(|_| relevant)
         }
@@ -83,19 +88,20 @@ fn newest(directory: &Path) -> Option<SystemTime> {
     times.max()
 }
 
-/// Runs a command of the binary to its end, without a terminal and without settings from the environment.
-pub async fn run(arguments: &[&str]) -> Result<Finished> {
-    run_within(COMMAND_LIMIT, arguments).await
+/// Runs a `quorate` command to completion, without a terminal and without `QUORATE_*` environment variables.
+pub async fn run(arguments: &[&str]) -> Result<CommandOutput> {
+    run_with_timeout(COMMAND_TIMEOUT, arguments).await
 }
 
-/// The same for a command that may take longer.
-pub async fn run_within(limit: Duration, arguments: &[&str]) -> Result<Finished> {
+/// Like [`run`], with a custom timeout.
+pub async fn run_with_timeout(limit: Duration, arguments: &[&str]) -> Result<CommandOutput> {
     let mut command = tokio::process::Command::new(quorate());
-    let kept = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("QUORATE_"));
-    command.args(arguments).env_clear().envs(kept).stdin(Stdio::null()).kill_on_drop(true);
+    let inherited_env =
+        std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("QUORATE_"));
+    command.args(arguments).env_clear().envs(inherited_env).stdin(Stdio::null()).kill_on_drop(true);
     let output = timeout(limit, command.output()).await;
-    let output = output.with_context(|| format!("quorate {} hangs", arguments.join(" ")))??;
-    Ok(Finished {
+    let output = output.with_context(|| format!("quorate {} timed out", arguments.join(" ")))??;
+    Ok(CommandOutput {
         code: output.status.code(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),

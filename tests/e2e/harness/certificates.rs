@@ -1,4 +1,4 @@
-//! Certificates of our own authorities.
+//! Certificate authorities and certificates for TLS tests.
 
 use anyhow::Result;
 use quorate_client::{ClientFiles, ClientOptions, ClientTls, KeyFiles, TlsNet};
@@ -6,16 +6,16 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Whom a port trusts, as files in a directory.
+/// A self-signed certificate authority that writes certificates and keys to a directory.
 pub struct Authority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate.
+    /// The path of the authority's own certificate.
     pub ca: PathBuf,
 }
 
 impl Authority {
-    /// A new one, of which the files are called so.
+    /// Creates an authority and writes its certificate to `<name>.pem`.
     pub fn new(directory: &Path, name: &str) -> Result<Self> {
         let mut params = CertificateParams::new(Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -27,18 +27,18 @@ impl Authority {
         Ok(Self { directory: directory.to_owned(), issuer: Issuer::new(params, key), ca })
     }
 
-    /// A certificate with this common name for this machine, which is good until the 1st of January of that year. One of the same
-    /// name is replaced.
-    pub fn issue(&self, name: &str, until_year: i32) -> Result<KeyFiles> {
-        self.issue_for(name, until_year, &["localhost", "127.0.0.1"])
+    /// Issues a certificate for localhost with the common name `name`, which expires on 1 January of `expiry_year`.
+    /// Overwrites the files of an earlier certificate with the same name.
+    pub fn issue(&self, name: &str, expiry_year: i32) -> Result<KeyFiles> {
+        self.issue_for(name, expiry_year, &["localhost", "127.0.0.1"])
     }
 
-    /// The same for these hosts.
-    pub fn issue_for(&self, name: &str, until_year: i32, hosts: &[&str]) -> Result<KeyFiles> {
+    /// Like [`Authority::issue`], for the given hosts.
+    pub fn issue_for(&self, name: &str, expiry_year: i32, hosts: &[&str]) -> Result<KeyFiles> {
         let mut params =
             CertificateParams::new(hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())?;
         params.distinguished_name.push(DnType::CommonName, name);
-        params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
+        params.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         let files = KeyFiles {
@@ -50,9 +50,9 @@ impl Authority {
         Ok(files)
     }
 
-    /// How a client behaves that trusts this authority, and shows this certificate.
-    pub fn trusted(&self, own: Option<KeyFiles>) -> Result<ClientOptions> {
-        let tls = ClientTls::new(ClientFiles { ca: self.ca.clone(), own })?;
+    /// Returns options for a client that trusts this authority and presents the certificate `own`, if any.
+    pub fn client_options(&self, identity: Option<KeyFiles>) -> Result<ClientOptions> {
+        let tls = ClientTls::new(ClientFiles { ca: self.ca.clone(), identity })?;
         Ok(ClientOptions { connect: Arc::new(TlsNet::new(tls)), ..ClientOptions::default() })
     }
 }

@@ -1,14 +1,16 @@
-//! A cluster of real processes in a directory of its own.
+//! A cluster of node processes in a temporary directory.
+//!
+//! Methods identify a node by its index in [`Cluster::nodes`]. In a new cluster, node 1 has index 0.
 
-use super::binary::{Finished, run};
+use super::binary::{CommandOutput, run};
 use super::network::Network;
 use super::node::Node;
 use super::ports::free_ports;
 use super::small_disk::SmallDisk;
-use super::turn::Turn;
-use super::wait::until;
+use super::test_lock::TestLock;
+use super::wait::wait_until;
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{Group, Ledger, Role, StatusResponse};
+use quorate_client::v1::{Group, Role, StatusResponse, SubscriptionCounters};
 use quorate_client::{Client, ClientOptions};
 use quorate_types::Entropy;
 use std::collections::BTreeSet;
@@ -17,45 +19,46 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tempfile::TempDir;
 
-/// The group of the namespace `default`.
+/// The ID of the Raft group of the namespace `default`.
 pub const DEFAULT_GROUP: u64 = 1;
 
-/// How much of a log is shown when a test fails.
+/// Number of lines printed from the end of each node's log when a test fails.
 const LOG_LINES: usize = 40;
 
-/// Clients draw the node at which they begin; a test wants to know which. They also draw who they are: no number comes twice.
-struct FirstOfTheList;
+/// Entropy that makes a client connect to the first address in its list instead of a random one. It never returns a
+/// value twice, because clients also generate their identities from it.
+struct FirstAddressEntropy;
 
-impl Entropy for FirstOfTheList {
+impl Entropy for FirstAddressEntropy {
     fn next_u64(&self) -> u64 {
-        static DRAWN: AtomicU64 = AtomicU64::new(0);
-        // The first of up to six.
-        DRAWN.fetch_add(60, Ordering::Relaxed)
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        // Multiples of 60 are 0 modulo any cluster size up to six.
+        NEXT.fetch_add(60, Ordering::Relaxed)
     }
 }
 
-/// The nodes, by position: node 1 is at 0.
+/// The nodes of one test. If dropped before [`Cluster::finish`] succeeds, it prints their logs and keeps their data.
 pub struct Cluster {
     pub nodes: Vec<Node>,
-    /// How its clients behave.
+    /// The options of the clients that this cluster creates.
     pub options: ClientOptions,
-    /// Where its nodes are, if they are apart.
+    /// The virtual network, if each node runs in its own network namespace.
     pub network: Option<Network>,
-    /// One of its directories. It goes before that does in which it is.
+    /// A tmpfs mounted over a node's data directory. Declared before `directory` so that it is unmounted first.
     pub small_disk: Option<SmallDisk>,
     directory: Option<TempDir>,
-    /// Whether [`Cluster::finish`] found everything in order.
+    /// Whether [`Cluster::finish`] succeeded.
     finished: bool,
-    _turn: Turn,
+    _lock: TestLock,
 }
 
 impl Cluster {
-    /// Nodes that do not run yet.
+    /// Creates a cluster without starting its nodes.
     pub fn new(nodes: usize) -> Result<Self> {
-        Self::with_turn(nodes, Turn::shared()?)
+        Self::with_lock(nodes, TestLock::shared()?)
     }
 
-    fn with_turn(nodes: usize, turn: Turn) -> Result<Self> {
+    fn with_lock(nodes: usize, lock: TestLock) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("quorate-e2e-").tempdir()?;
         let ports = free_ports(nodes)?;
         let peers: Vec<String> =
@@ -72,17 +75,17 @@ impl Cluster {
             small_disk: None,
             directory: Some(directory),
             finished: false,
-            _turn: turn,
+            _lock: lock,
         })
     }
 
-    /// Nodes that do not run yet, each in a namespace of its own, which reach each other. The test runs alone: it must finish
-    /// its story while [`Proof`](super::Proof) publishes, which takes a fixed time.
-    pub fn apart(mut network: Network, nodes: usize) -> Result<Self> {
-        let mut cluster = Self::with_turn(nodes, Turn::alone()?)?;
+    /// Creates a cluster with each node in its own network namespace, without starting the nodes. The test runs alone,
+    /// because its scenario must finish within the fixed time for which [`ProveRun`](super::ProveRun) publishes.
+    pub fn in_network(mut network: Network, nodes: usize) -> Result<Self> {
+        let mut cluster = Self::with_lock(nodes, TestLock::exclusive()?)?;
         for node in &mut cluster.nodes {
-            node.place = network.add()?;
-            // Nobody but this cluster is in its network.
+            node.location = network.add()?;
+            // Only this cluster can reach the network.
             node.arguments.push("--insecure".to_owned());
         }
         let peers = cluster.peers();
@@ -95,23 +98,27 @@ impl Cluster {
         self.nodes.iter().map(Node::as_peer).collect::<Vec<_>>().join(",")
     }
 
-    /// Another node, which is to join the others when it is started.
-    pub fn join_one(&mut self) -> Result<&mut Node> {
+    /// Adds a node that joins the cluster when it is started.
+    pub fn add_node(&mut self) -> Result<&mut Node> {
         let id = self.nodes.iter().map(|node| node.id).max().unwrap_or_default() + 1;
         let peers = self.peers();
-        let directory =
-            self.directory.as_ref().context("the story goes on")?.path().join(format!("node-{id}"));
+        let directory = self
+            .directory
+            .as_ref()
+            .context("the cluster has no directory")?
+            .path()
+            .join(format!("node-{id}"));
         let mut node = Node::new(id, free_ports(1)?[0], directory, peers);
         node.arguments.push("--join".to_owned());
         if let Some(network) = &mut self.network {
-            node.place = network.add()?;
+            node.location = network.add()?;
             node.arguments.push("--insecure".to_owned());
         }
         self.nodes.push(node);
-        self.nodes.last_mut().context("it was just put there")
+        self.nodes.last_mut().context("the new node is missing")
     }
 
-    /// Nodes that have formed a cluster and are ready.
+    /// Starts a cluster and waits until all nodes are ready.
     pub async fn start(nodes: usize) -> Result<Self> {
         let mut cluster = Self::new(nodes)?;
         for node in &mut cluster.nodes {
@@ -121,9 +128,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// For what belongs to the cluster and is gone with it.
+    /// The cluster's temporary directory. Tests can put their own files in it.
     pub fn directory(&self) -> Result<&Path> {
-        Ok(self.directory.as_ref().context("it is there until the end")?.path())
+        Ok(self.directory.as_ref().context("the cluster has no directory")?.path())
     }
 
     /// Waits until every running node is ready.
@@ -134,53 +141,65 @@ impl Cluster {
         Ok(())
     }
 
-    /// A client of all nodes that asks the given one first.
+    /// Creates a client that knows all nodes and tries the node at index `first` first.
     pub fn client(&self, first: usize) -> Result<Client> {
         let count = self.nodes.len();
         let addresses: Vec<String> = (0..count).map(|i| self.nodes[(first + i) % count].address()).collect();
-        let options = ClientOptions { entropy: Arc::new(FirstOfTheList), ..self.options.clone() };
+        let options = ClientOptions { entropy: Arc::new(FirstAddressEntropy), ..self.options.clone() };
         Ok(Client::new(&addresses, options)?)
     }
 
-    /// A client of one node only.
+    /// Creates a client that knows only one node.
     pub fn client_of(&self, node: usize) -> Result<Client> {
         Ok(Client::new(&[self.nodes[node].address()], self.options.clone())?)
     }
 
-    /// Where clients reach the nodes that run.
+    /// The client addresses of the running nodes.
     pub fn addresses(&self) -> Vec<String> {
         self.nodes.iter().filter(|node| node.is_running()).map(Node::address).collect()
     }
 
-    async fn command(&self, arguments: &[&str]) -> Result<Finished> {
+    async fn command(&self, arguments: &[&str]) -> Result<CommandOutput> {
         let nodes = self.addresses().join(",");
         run(&[&["cluster"], arguments, &["--nodes", &nodes]].concat()).await
     }
 
-    /// Runs `quorate cluster …`, which must do what it says.
-    pub async fn done(&self, arguments: &[&str]) -> Result<()> {
-        let ended = self.command(arguments).await?;
-        ensure!(ended.code == Some(0), "`cluster {}`: {}{}", arguments.join(" "), ended.stdout, ended.stderr);
+    /// Runs `quorate cluster …` and checks that it succeeds.
+    pub async fn run_command(&self, arguments: &[&str]) -> Result<()> {
+        let output = self.command(arguments).await?;
+        ensure!(
+            output.code == Some(0),
+            "`cluster {}`: {}{}",
+            arguments.join(" "),
+            output.stdout,
+            output.stderr
+        );
         Ok(())
     }
 
-    /// Runs `quorate cluster …`, which must end with this code and say why.
-    pub async fn refused(&self, arguments: &[&str], code: i32, reason: &str) -> Result<()> {
-        let ended = self.command(arguments).await?;
-        let said = ended.code == Some(code) && ended.stderr.contains(reason);
-        ensure!(said, "`cluster {}` ended with {:?}: {}", arguments.join(" "), ended.code, ended.stderr);
+    /// Runs `quorate cluster …` and checks that it exits with `code` and prints `reason` to standard error.
+    pub async fn expect_refusal(&self, arguments: &[&str], code: i32, reason: &str) -> Result<()> {
+        let output = self.command(arguments).await?;
+        let as_expected = output.code == Some(code) && output.stderr.contains(reason);
+        ensure!(
+            as_expected,
+            "`cluster {}` exited with {:?}: {}",
+            arguments.join(" "),
+            output.code,
+            output.stderr
+        );
         Ok(())
     }
 
-    /// The cluster as some running node sees it.
+    /// Fetches the cluster status from a running node.
     pub async fn status(&self) -> Result<StatusResponse> {
-        let running = self.nodes.iter().position(Node::is_running).context("no node runs")?;
+        let running = self.nodes.iter().position(Node::is_running).context("no node is running")?;
         Ok(self.client(running)?.status().await?)
     }
 
-    /// The position of the node that leads the default namespace.
+    /// Waits until a running node leads the default namespace, and returns its index.
     pub async fn leader(&self) -> Result<usize> {
-        until("a leader that runs", async || {
+        wait_until("a running leader", async || {
             let status = self.status().await?;
             let group = group(&status, DEFAULT_GROUP)?;
             let leader = self.nodes.iter().position(|n| n.id == group.leader && n.is_running());
@@ -189,39 +208,45 @@ impl Cluster {
         .await
     }
 
-    /// The positions of two nodes that do not lead the default namespace.
+    /// Returns the indexes of the running nodes that do not lead the default namespace.
     pub async fn followers(&self) -> Result<Vec<usize>> {
         let leader = self.leader().await?;
         Ok((0..self.nodes.len()).filter(|i| *i != leader && self.nodes[*i].is_running()).collect())
     }
 
-    /// Creates a topic and a subscription of the same name that gets everything of it.
-    pub async fn topic(&self, name: &str) -> Result<()> {
+    /// Creates a topic, and a subscription with the same name that receives all of its messages.
+    pub async fn create_subscribed_topic(&self, name: &str) -> Result<()> {
         let client = self.client(0)?;
         client.create_topic(name, Default::default()).await?;
         client.create_subscription(name, Default::default(), &[(name, "#")]).await?;
         Ok(())
     }
 
-    pub async fn ledger(&self, subscription: &str) -> Result<Ledger> {
-        let running = self.nodes.iter().position(Node::is_running).context("no node runs")?;
+    /// Fetches the message counters of a subscription.
+    pub async fn counters(&self, subscription: &str) -> Result<SubscriptionCounters> {
+        let running = self.nodes.iter().position(Node::is_running).context("no node is running")?;
         let described = self.client(running)?.describe_subscription(subscription).await?;
-        described.subscription.and_then(|s| s.ledger).context("a subscription has a ledger")
+        described.subscription.and_then(|s| s.counters).context("the subscription has no counters")
     }
 
-    /// Waits until every group has its voting replicas, three of them or one on each node, and all replicas are equal.
-    pub async fn wait_whole(&self) -> Result<StatusResponse> {
-        until("all replicas to vote and to be equal", async || {
+    /// Waits until every group has all its voters (three, or one per node in a smaller cluster) and all its replicas
+    /// have the same state.
+    pub async fn wait_converged(&self) -> Result<StatusResponse> {
+        wait_until("all replicas to be voters with the same state", async || {
             let status = self.status().await?;
             let nodes: BTreeSet<u64> = self.nodes.iter().map(|n| n.id).collect();
             for group in &status.groups {
                 let voters =
                     group.replicas.iter().filter(|r| matches!(r.role(), Role::Leader | Role::Follower));
                 let voters: BTreeSet<u64> = voters.map(|r| r.node).collect();
-                let wanted: BTreeSet<u64> = group.wanted.iter().copied().collect();
-                ensure!(voters == wanted, "group {} has the voters {voters:?}", group.id);
-                let right = if nodes.len() > 3 { wanted.len() == 3 } else { wanted == nodes };
-                ensure!(right && wanted.is_subset(&nodes), "group {} is to have {wanted:?}", group.id);
+                let target: BTreeSet<u64> = group.target_voters.iter().copied().collect();
+                ensure!(voters == target, "group {} has the voters {voters:?}", group.id);
+                let is_complete = if nodes.len() > 3 { target.len() == 3 } else { target == nodes };
+                ensure!(
+                    is_complete && target.is_subset(&nodes),
+                    "group {} has the target voters {target:?}",
+                    group.id
+                );
                 let states: BTreeSet<(u64, u64)> =
                     group.replicas.iter().map(|r| (r.applied_index, r.state_hash)).collect();
                 ensure!(states.len() == 1, "group {} has the states {states:x?}", group.id);
@@ -231,18 +256,19 @@ impl Cluster {
         .await
     }
 
-    /// The end of a story: starts what is down and checks what must hold whatever happened before.
+    /// Ends the test: restarts stopped nodes, then checks that replicas converge, subscription counters add up and no
+    /// node panicked.
     pub async fn finish(mut self) -> Result<()> {
         for node in self.nodes.iter_mut().filter(|n| !n.is_running()) {
             node.start()?;
         }
         self.wait_ready().await?;
-        self.wait_whole().await?;
+        self.wait_converged().await?;
         for subscription in self.client(0)?.subscriptions().await? {
-            let ledger = subscription.ledger.context("a subscription has a ledger")?;
+            let counters = subscription.counters.context("the subscription has no counters")?;
             ensure!(
-                adds_up(&ledger),
-                "rule 9: the ledger of {} does not add up: {ledger:?}",
+                adds_up(&counters),
+                "rule 9: the counters of {} do not add up: {counters:?}",
                 subscription.name
             );
         }
@@ -266,25 +292,38 @@ impl Drop for Cluster {
             eprintln!("--- the end of the log of node {} ---\n{tail}", node.id);
         }
         if let Some(directory) = self.directory.take() {
-            eprintln!("--- kept for you: {} ---", directory.keep().display());
+            eprintln!("--- data and logs are in {} ---", directory.keep().display());
         }
     }
 }
 
-/// A group of a status, by id.
+/// Finds a group in a cluster status.
 pub fn group(status: &StatusResponse, id: u64) -> Result<&Group> {
     status.groups.iter().find(|g| g.id == id).with_context(|| format!("group {id} is not known yet"))
 }
 
-/// Conservation: rule 9.
-fn adds_up(l: &Ledger) -> bool {
-    let here = l.ready + l.leased + l.delayed + l.dead;
-    l.routed == here + l.acked + l.expired + l.dead_lettered + l.dropped + l.purged
+/// Checks rule 9 (conservation): every routed message is either still in the subscription or counted as removed.
+fn adds_up(counters: &SubscriptionCounters) -> bool {
+    let retained = counters.ready + counters.leased + counters.delayed + counters.dead;
+    counters.routed
+        == retained
+            + counters.acked
+            + counters.expired
+            + counters.dead_lettered
+            + counters.dropped
+            + counters.purged
 }
 
 #[test]
-fn a_ledger_that_loses_a_message_does_not_add_up() {
-    let whole = Ledger { routed: 5, ready: 1, leased: 1, acked: 2, dropped: 1, ..Ledger::default() };
-    assert!(adds_up(&whole));
-    assert!(!adds_up(&Ledger { acked: 1, ..whole }));
+fn counters_with_a_lost_message_do_not_add_up() {
+    let balanced = SubscriptionCounters {
+        routed: 5,
+        ready: 1,
+        leased: 1,
+        acked: 2,
+        dropped: 1,
+        ..SubscriptionCounters::default()
+    };
+    assert!(adds_up(&balanced));
+    assert!(!adds_up(&SubscriptionCounters { acked: 1, ..balanced }));
 }

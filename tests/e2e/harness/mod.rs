@@ -1,4 +1,4 @@
-//! Clusters of real processes, and what is needed to look at them.
+//! The test harness: starts clusters of real processes, generates traffic, injects faults and checks results.
 
 mod binary;
 mod certificates;
@@ -7,21 +7,21 @@ mod http;
 mod network;
 mod node;
 mod ports;
-mod proof;
+mod prove;
 mod small_disk;
+mod test_lock;
 mod traffic;
-mod turn;
 mod wait;
 
-pub use binary::{quorate, run, run_within};
+pub use binary::{quorate, run, run_with_timeout};
 pub use certificates::Authority;
 pub use cluster::{Cluster, DEFAULT_GROUP, group};
 pub use http::{get, get_at};
-pub use network::{Cut, Network};
-pub use node::{Node, Place};
+pub use network::{Network, Partition};
+pub use node::{Location, Node};
 pub use ports::{free_block, free_ports};
-pub use proof::Proof;
+pub use prove::ProveRun;
 pub use small_disk::SmallDisk;
-pub use traffic::{consume, numbered, publish};
-pub use turn::Turn;
-pub use wait::{PATIENCE, until};
+pub use test_lock::TestLock;
+pub use traffic::{consume, numbered_payloads, publish};
+pub use wait::{WAIT_TIMEOUT, wait_until};

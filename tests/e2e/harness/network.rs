@@ -1,9 +1,9 @@
-//! A network of its own: one namespace for each node, joined by a bridge in a namespace where the clients are.
+//! A virtual network: one Linux network namespace per node, connected by a bridge in the clients' namespace.
 //!
-//! Addresses are of a private range that is nowhere but in these namespaces, and nothing leads out of them. It takes root, `ip` and
-//! `iptables`; where they are missing a story is not told, and says so.
+//! The addresses are private to these namespaces, which have no route to the outside. This requires root, `ip` and
+//! `iptables`. Without them, a test that needs the network prints `SKIPPED` and passes.
 
-use super::node::Place;
+use super::node::Location;
 use anyhow::{Context, Result, ensure};
 use std::io::Write as _;
 use std::net::Ipv4Addr;
@@ -11,90 +11,104 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Names of namespaces begin so, and go on with the process that made them.
+/// The prefix of namespace names. It is followed by the ID of the process that created the namespace.
 const PREFIX: &str = "quorate-e2e-";
-/// Where the clients are.
-const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 217, 0, 1);
+/// The address of the clients.
+const CLIENT_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 217, 0, 1);
 
-/// Networks of this process.
+/// Number of networks that this process has created.
 static COUNT: AtomicU32 = AtomicU32::new(0);
 
-/// Which way a cut link is silent, seen from the node.
+/// The direction in which a partition drops traffic, as seen from the affected node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
-    /// The node hears nothing of the others, and is heard.
-    Deaf,
-    /// The node hears the others, and is not heard.
-    Mute,
-    /// Neither.
-    Off,
+pub enum Partition {
+    /// The node can send to other nodes but receives nothing from them.
+    Inbound,
+    /// The node receives from other nodes but cannot send to them.
+    Outbound,
+    /// The node can neither send nor receive.
+    Full,
 }
 
-/// All of it goes when this is dropped.
+/// A set of connected network namespaces, which are deleted on drop.
 pub struct Network {
     name: String,
-    places: Vec<Place>,
+    locations: Vec<Location>,
 }
 
 impl Network {
-    /// One without nodes. `None`: it cannot be had here, and it was said why.
+    /// Creates a network without nodes. Prints the reason and returns `None` if network namespaces are unavailable.
     pub fn new() -> Result<Option<Self>> {
-        sweep();
+        delete_stale_namespaces();
         let name = format!("{PREFIX}{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let network = Self { name, places: Vec::new() };
-        if let Err(error) = network.begin() {
-            // Not by a macro, whose output is shown only when a test fails.
-            writeln!(std::io::stderr(), "SKIPPED: there are no network namespaces here: {error:#}")?;
+        let network = Self { name, locations: Vec::new() };
+        if let Err(error) = network.create_bridge() {
+            // The test runner would capture `eprintln!` and show it only if the test fails.
+            writeln!(std::io::stderr(), "SKIPPED: network namespaces are unavailable: {error:#}")?;
             return Ok(None);
         }
         Ok(Some(network))
     }
 
-    fn begin(&self) -> Result<()> {
-        let clients = &self.clients();
-        ip(&["netns", "add", clients])?;
-        ip(&["-n", clients, "link", "add", "bridge", "type", "bridge"])?;
-        ip(&["-n", clients, "address", "add", &format!("{CLIENTS}/24"), "dev", "bridge"])?;
+    fn create_bridge(&self) -> Result<()> {
+        let clients_namespace = &self.clients_namespace();
+        ip(&["netns", "add", clients_namespace])?;
+        ip(&["-n", clients_namespace, "link", "add", "bridge", "type", "bridge"])?;
+        ip(&["-n", clients_namespace, "address", "add", &format!("{CLIENT_ADDRESS}/24"), "dev", "bridge"])?;
         for device in ["bridge", "lo"] {
-            ip(&["-n", clients, "link", "set", device, "up"])?;
+            ip(&["-n", clients_namespace, "link", "set", device, "up"])?;
         }
-        // What cuts links must work, too.
-        within(clients, &["iptables", "--list"])
+        // Partitions need iptables, so check that it works.
+        run_in_namespace(clients_namespace, &["iptables", "--list"])
     }
 
-    fn clients(&self) -> String {
+    fn clients_namespace(&self) -> String {
         format!("{}-clients", self.name)
     }
 
-    /// A place for one more node, joined to all others.
-    pub fn add(&mut self) -> Result<Place> {
-        let number = u8::try_from(self.places.len())?;
-        let (clients, namespace) = (&self.clients(), format!("{}-{number}", self.name));
+    /// Creates a namespace for one more node and connects it to the bridge.
+    pub fn add(&mut self) -> Result<Location> {
+        let number = u8::try_from(self.locations.len())?;
+        let (clients_namespace, namespace) = (&self.clients_namespace(), format!("{}-{number}", self.name));
         let address = Ipv4Addr::new(10, 217, 0, 10 + number);
-        let end = &format!("to-{number}");
+        let veth = &format!("to-{number}");
         ip(&["netns", "add", &namespace])?;
-        self.places.push(Place { address, namespace: Some(namespace.clone()) });
+        self.locations.push(Location { address, namespace: Some(namespace.clone()) });
         ip(&[
-            "-n", clients, "link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", &namespace,
+            "-n",
+            clients_namespace,
+            "link",
+            "add",
+            veth,
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "eth0",
+            "netns",
+            &namespace,
         ])?;
-        ip(&["-n", clients, "link", "set", end, "master", "bridge", "up"])?;
+        ip(&["-n", clients_namespace, "link", "set", veth, "master", "bridge", "up"])?;
         ip(&["-n", &namespace, "address", "add", &format!("{address}/24"), "dev", "eth0"])?;
         for device in ["eth0", "lo"] {
             ip(&["-n", &namespace, "link", "set", device, "up"])?;
         }
-        Ok(Place { address, namespace: Some(namespace) })
+        Ok(Location { address, namespace: Some(namespace) })
     }
 
-    /// Cuts the links between a node and all others. Clients reach it still.
-    pub fn cut(&self, node: &Place, how: Cut) -> Result<()> {
-        let namespace = node.namespace.as_deref().context("it is in no namespace")?;
-        for other in self.places.iter().filter(|other| other.address != node.address) {
+    /// Partitions a node from all other nodes. Clients can still reach it.
+    pub fn partition(&self, node: &Location, direction: Partition) -> Result<()> {
+        let namespace = node.namespace.as_deref().context("the node has no network namespace")?;
+        for other in self.locations.iter().filter(|other| other.address != node.address) {
             let other = &other.address.to_string();
-            if how != Cut::Mute {
-                within(namespace, &["iptables", "--append", "INPUT", "--source", other, "--jump", "DROP"])?;
+            if direction != Partition::Outbound {
+                run_in_namespace(
+                    namespace,
+                    &["iptables", "--append", "INPUT", "--source", other, "--jump", "DROP"],
+                )?;
             }
-            if how != Cut::Deaf {
-                within(
+            if direction != Partition::Inbound {
+                run_in_namespace(
                     namespace,
                     &["iptables", "--append", "OUTPUT", "--destination", other, "--jump", "DROP"],
                 )?;
@@ -103,17 +117,21 @@ impl Network {
         Ok(())
     }
 
-    /// All links of a node are good again.
-    pub fn heal(&self, node: &Place) -> Result<()> {
-        within(node.namespace.as_deref().context("it is in no namespace")?, &["iptables", "--flush"])
+    /// Ends the partition of a node.
+    pub fn heal(&self, node: &Location) -> Result<()> {
+        run_in_namespace(
+            node.namespace.as_deref().context("the node has no network namespace")?,
+            &["iptables", "--flush"],
+        )
     }
 
-    /// From here on this thread, and what it starts, is where the clients are.
-    #[expect(unsafe_code, reason = "the standard library does not change namespaces")]
+    /// Moves the current thread into the clients' namespace. Threads and processes that it starts later inherit the
+    /// namespace.
+    #[expect(unsafe_code, reason = "the standard library has no wrapper for `setns`")]
     pub fn enter(&self) -> Result<()> {
         use std::os::fd::AsRawFd as _;
-        let namespace = std::fs::File::open(Path::new("/run/netns").join(self.clients()))?;
-        // SAFETY: the descriptor is open, and the call touches no memory of ours.
+        let namespace = std::fs::File::open(Path::new("/run/netns").join(self.clients_namespace()))?;
+        // SAFETY: the descriptor is open, and the call does not access this process's memory.
         let entered = unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) };
         ensure!(entered == 0, "entering the namespace: {}", std::io::Error::last_os_error());
         Ok(())
@@ -122,18 +140,18 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        let namespaces = self.places.iter().filter_map(|place| place.namespace.clone());
-        for namespace in namespaces.chain([self.clients()]) {
-            // One that was never made need not go.
+        let namespaces = self.locations.iter().filter_map(|location| location.namespace.clone());
+        for namespace in namespaces.chain([self.clients_namespace()]) {
+            // The namespace may not exist if setup failed.
             let _ = ip(&["netns", "delete", &namespace]);
         }
     }
 }
 
-/// Removes what tests left behind that were killed.
-fn sweep() {
-    let Ok(there) = std::fs::read_dir("/run/netns") else { return };
-    for name in there.flatten().filter_map(|entry| entry.file_name().into_string().ok()) {
+/// Deletes namespaces left behind by test processes that were killed.
+fn delete_stale_namespaces() {
+    let Ok(entries) = std::fs::read_dir("/run/netns") else { return };
+    for name in entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()) {
         let process = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next());
         if process.is_some_and(|process| !Path::new("/proc").join(process).exists()) {
             let _ = ip(&["netns", "delete", &name]);
@@ -141,13 +159,13 @@ fn sweep() {
     }
 }
 
-fn within(namespace: &str, command: &[&str]) -> Result<()> {
+fn run_in_namespace(namespace: &str, command: &[&str]) -> Result<()> {
     ip(&[&["netns", "exec", namespace], command].concat())
 }
 
 fn ip(arguments: &[&str]) -> Result<()> {
     let output = Command::new("ip").args(arguments).stdin(Stdio::null()).output().context("running ip")?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "ip {}: {}", arguments.join(" "), said.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "ip {}: {}", arguments.join(" "), stderr.trim());
     Ok(())
 }

@@ -1,11 +1,11 @@
-//! Free loopback ports.
+//! Allocates free loopback ports.
 
 use anyhow::{Context, Result};
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Below the range from which systems draw the ports of outgoing connections, and apart from the one that `quorate dev`
-/// uses: a port of a node that is down must not be somebody's by the time the node is back.
+/// Below the ephemeral port range and separate from the ports of `quorate dev`, so that no other socket takes the port
+/// of a stopped node before it restarts.
 const RANGE: std::ops::Range<u16> = 12_000..20_000;
 
 /// Number of ports that this process has handed out. Several clusters run at the same time, and none may get a port of
@@ -29,7 +29,7 @@ impl Ports {
 /// Returns the first of `count` consecutive ports on which nothing listens, and which this process has not handed out before.
 pub fn free_block(count: u16) -> Result<u16> {
     let span = RANGE.end - RANGE.start;
-    // Processes that run at the same time begin at different places.
+    // Concurrent test processes start at different offsets.
     let start = u16::try_from(std::process::id().wrapping_mul(101) % u32::from(span))?;
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     (0..span / count)

@@ -1,4 +1,4 @@
-//! A disk that is full soon.
+//! A small file system that a test can fill up.
 
 use anyhow::{Context, Result, ensure};
 use std::fs::File;
@@ -6,11 +6,11 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// A file system in memory, mounted over a directory until this is dropped.
+/// A tmpfs that is mounted over a directory and unmounted on drop.
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Of so many MiB.
+    /// Mounts a tmpfs of `mib` MiB over `directory`.
     pub fn mount(directory: &Path, mib: u32) -> Result<Self> {
         std::fs::create_dir_all(directory)?;
         let size = format!("size={mib}m");
@@ -18,18 +18,18 @@ impl SmallDisk {
         Ok(Self(directory.to_owned()))
     }
 
-    fn filling(&self) -> PathBuf {
+    fn filler_path(&self) -> PathBuf {
         self.0.join("filling")
     }
 
-    /// Leaves no byte free.
+    /// Uses up all free space with a filler file.
     pub fn fill(&self) -> Result<()> {
-        let mut filling = File::create(self.filling())?;
-        // Smaller and smaller pieces: the last one is a byte.
+        let mut filler = File::create(self.filler_path())?;
+        // Write ever smaller chunks, down to a single byte.
         for size in [1 << 20, 1 << 12, 1] {
-            let piece = vec![b'x'; size];
+            let chunk = vec![b'x'; size];
             loop {
-                match filling.write_all(&piece) {
+                match filler.write_all(&chunk) {
                     Ok(()) => {}
                     Err(error) if error.kind() == ErrorKind::StorageFull => break,
                     Err(error) => return Err(error.into()),
@@ -39,15 +39,15 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Makes room again.
-    pub fn empty(&self) -> Result<()> {
-        Ok(std::fs::remove_file(self.filling())?)
+    /// Deletes the filler file.
+    pub fn free_space(&self) -> Result<()> {
+        Ok(std::fs::remove_file(self.filler_path())?)
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Also while somebody has files open: it goes with the last of them.
+        // A lazy unmount succeeds even while files are open, and completes when the last one is closed.
         let _ = run(Command::new("umount").arg("--lazy").arg(&self.0));
     }
 }

@@ -1,6 +1,6 @@
-//! Publishing and consuming, with an account of both.
+//! Publishes and consumes test messages, and compares what was confirmed with what was delivered.
 
-use super::wait::PATIENCE;
+use super::wait::WAIT_TIMEOUT;
 use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ConsumerOptions, Delivery, Message, PublisherOptions, Receipt};
 use std::collections::BTreeMap;
@@ -8,26 +8,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::timeout;
 
-/// What one publisher has confirmed: payload → receipt.
+/// The confirmed messages of one publisher: payload → receipt.
 pub type Published = BTreeMap<String, Receipt>;
 
-/// The payloads of one publisher: its name and a number, in order. Some are so large that they are not copied together with others.
-pub fn numbered(publisher: &str, count: usize) -> Vec<String> {
+/// Generates payloads that consist of the publisher's name and an increasing number. Every 50th is padded, to exercise
+/// the path for payloads that are too large to be copied into a shared buffer.
+pub fn numbered_payloads(publisher: &str, count: usize) -> Vec<String> {
     let padding = |n| if n % 50 == 49 { 20_000 } else { 0 };
     (0..count).map(|n| format!("{publisher} {n:06}{}", " ".repeat(padding(n)))).collect()
 }
 
-/// Unconfirmed messages of one publisher: few enough that a story has a middle in which something can happen.
+/// The most unconfirmed messages per publisher. Small, so that a test can inject a fault while publishing is in
+/// progress.
 const WINDOW: u32 = 64;
 
-/// Publishes in a pipeline and waits for every confirmation, counting them as they come.
+/// Publishes the payloads pipelined and waits for all confirms. Increments `confirmed` as each one arrives.
 pub async fn publish(
     client: &Client,
     topic: &str,
     payloads: Vec<String>,
     confirmed: &Arc<AtomicU64>,
 ) -> Result<Published> {
-    // Through the node that the client asks first.
+    // Publish through the client's first node, even if it is not the leader.
     let options =
         PublisherOptions { window_messages: WINDOW, prefer_leader: false, ..PublisherOptions::default() };
     let publisher = client.publisher(options);
@@ -50,12 +52,12 @@ pub async fn publish(
     Ok(published)
 }
 
-/// What was consumed, in the order in which it was first delivered.
+/// The consumed messages, in order of first delivery.
 #[derive(Debug, Default)]
 pub struct Consumed {
     pub payloads: Vec<String>,
-    /// Deliveries of a message that had been delivered before.
-    pub again: u64,
+    /// Number of deliveries of messages that had already been delivered.
+    pub redeliveries: u64,
     seen: BTreeMap<(String, u64), u64>,
 }
 
@@ -64,51 +66,56 @@ impl Consumed {
         let times = self.seen.entry((delivery.topic.to_string(), delivery.offset)).or_default();
         *times += 1;
         if *times > 1 {
-            self.again += 1;
+            self.redeliveries += 1;
             return Ok(());
         }
         self.payloads.push(String::from_utf8(delivery.message.payload.to_vec())?);
         Ok(())
     }
 
-    /// Everything confirmed is here once, nothing else is, and each publisher's messages are in its order.
+    /// Checks that exactly the confirmed messages were consumed, once each and in each publisher's order.
     pub fn check(&self, published: &[Published]) -> Result<()> {
-        let mut rest: BTreeMap<&str, std::collections::btree_map::Keys<'_, String, Receipt>> =
+        let mut remaining: BTreeMap<&str, std::collections::btree_map::Keys<'_, String, Receipt>> =
             BTreeMap::new();
-        for account in published {
-            let name =
-                account.keys().next().and_then(|p| p.split(' ').next()).context("a publisher published")?;
-            rest.insert(name, account.keys());
+        for receipts in published {
+            let name = receipts
+                .keys()
+                .next()
+                .and_then(|p| p.split(' ').next())
+                .context("a publisher has no confirmed messages")?;
+            remaining.insert(name, receipts.keys());
         }
         for payload in &self.payloads {
             let name = payload.split(' ').next().unwrap_or_default();
-            let expected = rest.get_mut(name).and_then(Iterator::next);
+            let expected = remaining.get_mut(name).and_then(Iterator::next);
             ensure!(
                 expected == Some(payload),
-                "{payload} came where {expected:?} was due: lost, stored twice or out of order"
+                "expected {expected:?}, got {payload}: a message was lost, duplicated or reordered"
             );
         }
-        for (name, mut missing) in rest {
+        for (name, mut missing) in remaining {
             ensure!(missing.next().is_none(), "confirmed messages of {name} were never delivered: LOST");
         }
         Ok(())
     }
 }
 
-/// Consumes and acks until so many different messages have come; every ack must be answered.
+/// Consumes and acks `count` distinct messages, and waits until all acks are confirmed.
 pub async fn consume(client: &Client, subscription: &str, count: usize) -> Result<Consumed> {
     let mut consumed = Consumed::default();
     let mut consumer = client.consume(subscription, ConsumerOptions::default()).await?;
-    let mut settles = Vec::new();
+    let mut acks = Vec::new();
     while consumed.payloads.len() < count {
-        let next = timeout(PATIENCE, consumer.next()).await;
-        let next = next.with_context(|| format!("{} of {count} messages came", consumed.payloads.len()))?;
+        let next = timeout(WAIT_TIMEOUT, consumer.next()).await;
+        let next = next.with_context(|| {
+            format!("only {} of {count} messages were delivered", consumed.payloads.len())
+        })?;
         let delivery = next.context("the consumer ended")??;
         consumed.add(&delivery)?;
-        settles.push(delivery.ack());
+        acks.push(delivery.ack());
     }
-    for settle in settles {
-        timeout(PATIENCE, settle).await.context("an ack was not answered")??;
+    for settle in acks {
+        timeout(WAIT_TIMEOUT, settle).await.context("an ack timed out")??;
     }
     consumer.close().await;
     Ok(consumed)

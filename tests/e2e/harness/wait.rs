@@ -1,26 +1,27 @@
-//! Waiting for a condition with a deadline: the only place that sleeps.
+//! Polls for a condition with a deadline. No other code in these tests sleeps.
 
 use anyhow::{Result, bail};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// For what takes a second on an idle machine. Two busy cores and a debug build make it slower, not wrong.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for steps that take about a second on an idle host. Generous, so that two busy cores and a debug build
+/// do not fail a test.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two looks: short beside an election, long beside a request.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The polling interval: much shorter than an election, much longer than a request.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Looks until there is something to see, and says what was waited for, and what was seen last, when it never comes.
-pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + PATIENCE;
+/// Calls `check` until it succeeds. On timeout, the error names `what` was awaited and the last failure.
+pub async fn wait_until<T>(what: &str, mut check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let seen = look().await;
-        match seen {
+        let result = check().await;
+        match result {
             Ok(found) => return Ok(found),
             Err(error) if Instant::now() >= deadline => {
-                bail!("waited {PATIENCE:?} for {what}; last: {error:#}")
+                bail!("waited {WAIT_TIMEOUT:?} for {what}; last error: {error:#}")
             }
-            Err(_) => sleep(PAUSE).await,
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
 }

@@ -1,23 +1,23 @@
-//! Wall clocks that are wrong.
+//! Clock faults: a node's wall clock jumps or drifts.
 
-use super::Kind;
+use super::FaultKind;
 use crate::rng::Rng;
 use crate::world::World;
 
-pub(super) fn begin(world: &mut World<'_>, kind: Kind, rng: &mut Rng) -> Option<String> {
+pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> Option<String> {
     let node = world.cluster.node(rng.index(world.cluster.nodes.len()));
-    let signed = |rng: &mut Rng, most: u64| {
-        let drawn = i64::try_from(rng.between(0, 2 * most)).unwrap_or(0);
-        drawn - i64::try_from(most).unwrap_or(0)
+    let signed = |rng: &mut Rng, max: u64| {
+        let drawn = i64::try_from(rng.between(0, 2 * max)).unwrap_or(0);
+        drawn - i64::try_from(max).unwrap_or(0)
     };
-    if kind == Kind::ClockDrift {
+    if kind == FaultKind::ClockDrift {
         let ppm = signed(rng, 50_000);
         node.clock.set_drift(ppm);
         return Some(format!("{} runs {ppm} ppm too fast", node.host));
     }
-    // Small steps of a time daemon, a leap, a machine that was a day off.
-    let most = rng.pick(&[50, 3_000, 20_000, 86_400_000]).unwrap_or(50);
-    let ms = signed(rng, most);
+    // Sizes range from a small correction by a time daemon to a clock that was off by a day.
+    let max = rng.pick(&[50, 3_000, 20_000, 86_400_000]).unwrap_or(50);
+    let ms = signed(rng, max);
     node.clock.jump(ms);
     Some(format!("{} jumps by {ms} ms", node.host))
 }

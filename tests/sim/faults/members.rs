@@ -1,22 +1,23 @@
-//! Changes of leaders and members in the middle of everything.
+//! Membership faults: leadership transfers and voter removals under load.
 
-use super::Kind;
+use super::FaultKind;
 use crate::rng::Rng;
 use crate::world::World;
 
-pub(super) fn begin(world: &mut World<'_>, kind: Kind, rng: &mut Rng) -> Option<String> {
-    if kind == Kind::Transfer {
+pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> Option<String> {
+    if kind == FaultKind::TransferLeader {
         let leader = world.leader()?;
         let node = world.cluster.node(leader);
-        node.hand_over();
-        return Some(format!("{} is asked to hand over", node.host));
+        node.transfer_leadership();
+        return Some(format!("{} is asked to transfer leadership", node.host));
     }
     let leader = world.shard_leader()?;
-    let others: Vec<usize> = world.up().into_iter().filter(|at| *at != leader).collect();
-    let at = rng.pick(&others)?;
-    // With one voter less a second loss would be one of a majority.
-    world.impair(at)?;
-    let node = world.cluster.node(at);
-    world.cluster.node(leader).unseat(node.id);
-    Some(format!("{} loses its vote", node.host))
+    let others: Vec<usize> =
+        world.running_nodes().into_iter().filter(|node_index| *node_index != leader).collect();
+    let node_index = rng.pick(&others)?;
+    // With one voter removed, damage to another node would affect a majority.
+    world.try_impair(node_index)?;
+    let node = world.cluster.node(node_index);
+    world.cluster.node(leader).remove_voter(node.id);
+    Some(format!("{} is removed as a voter", node.host))
 }

@@ -1,7 +1,10 @@
-//! What may go wrong, and when it is put right again.
+//! Fault injection: the kinds of faults, and how each one starts and ends.
 //!
-//! To add a fault: a [`Kind`], an arm in [`begin`] and, when it lasts, an [`Undo`]. Every fault ends by itself, and
-//! [`heal`] ends all of them at once.
+//! To add a fault, add a [`FaultKind`] and an arm in [`inject`]. A fault that lasts for some time also schedules an
+//! [`Undo`], which ends it. [`heal`] runs all scheduled undos immediately.
+//!
+//! The `inject` function of each submodule returns a description for the trace, or `None` if the fault is not possible
+//! at the moment.
 
 mod clients;
 mod clock;
@@ -12,7 +15,7 @@ mod members;
 mod network;
 mod process;
 
-pub(crate) use leader::{Burden, DISK_FREE_BYTES_MIN, burden};
+pub(crate) use leader::{DISK_FREE_BYTES_MIN, Shortage, set_shortage};
 pub(crate) use network::Links;
 
 use crate::rng::Rng;
@@ -20,86 +23,86 @@ use crate::trace;
 use crate::world::World;
 use std::time::Duration;
 
-/// A kind of fault. A seed has some of them ([`crate::plan::Plan::faults`]).
+/// A kind of fault. Each seed enables a subset ([`crate::plan::Plan::faults`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum FaultKind {
     /// `kill -9` of one node.
     Kill,
     /// `kill -9` of a majority.
     KillMajority,
-    /// One machine loses its power.
+    /// One machine loses power.
     PowerCut,
-    /// All machines do, at once.
+    /// All machines lose power at the same time.
     PowerCutAll,
-    /// SIGTERM: hand over, finish, exit.
+    /// SIGTERM: a node transfers leadership, finishes its work and exits.
     Stop,
-    /// A node is kept down until the log has gone on without it.
-    KeptAway,
-    /// A node hears and says nothing, and its disk stands still.
+    /// A node is killed and stays down for several seconds, so that it falls far behind.
+    LongOutage,
+    /// A node appears frozen: its network traffic is held and its disk is stalled.
     Pause,
-    /// Two halves that do not hear each other.
-    Halves,
-    /// One direction between two nodes is dead.
-    OneWay,
-    /// Two nodes do not hear each other; the third hears both.
-    Bridge,
-    /// The leader is alone.
+    /// One node is partitioned from the other nodes.
+    Partition,
+    /// Packets between two nodes are dropped in one direction.
+    OneWayPartition,
+    /// Two nodes cannot reach each other, but both can reach the third.
+    BridgePartition,
+    /// A leader is partitioned from the other nodes.
     IsolateLeader,
     /// Connections break at random.
     Loss,
-    /// Messages take long, and overtake each other between connections.
+    /// Network latency is high, and packets on different connections are reordered.
     Delay,
-    /// A disk takes its time.
+    /// Disk operations are slow.
     SlowDisk,
-    /// A disk does not answer.
+    /// Disk operations block until the fault ends.
     StalledDisk,
-    /// A sync fails.
+    /// An fsync fails.
     FailedSync,
     /// A disk is full.
     FullDisk,
-    /// Rows cannot be written.
+    /// A write to the row store fails.
     FailedStore,
-    /// Power goes in the middle of a write.
+    /// Power fails in the middle of a write.
     TornWrite,
-    /// A bit of the log flips.
+    /// A bit in a file flips, and the node is restarted.
     BitFlip,
-    /// A bit flips in an old part of the log while the node runs, which finds it later.
-    LateRot,
-    /// A sector in an old part of the log cannot be read any more.
+    /// A bit in a closed log segment flips while the node keeps running.
+    BitRot,
+    /// A sector of the log becomes unreadable.
     LostSector,
-    /// A file is cut short.
-    CutFile,
-    /// The rows are damaged.
+    /// A file is truncated.
+    TruncatedFile,
+    /// The row store is corrupted.
     DamagedStore,
-    /// A node loses its disk and comes back with an empty one: its replicas are replaced.
+    /// A node restarts with an empty disk, so its replicas must be replaced.
     Wipe,
     /// A wall clock jumps.
     ClockJump,
     /// A wall clock runs too fast or too slow.
     ClockDrift,
-    /// A leader hands over.
-    Transfer,
-    /// A voter is removed, and added again by whoever leads.
-    Unseat,
-    /// A host with publishers and consumers dies and comes back.
-    ClientDeath,
-    /// Clients lose touch with a node.
-    ClientCut,
+    /// A leader transfers leadership.
+    TransferLeader,
+    /// A voter is removed. The leader adds it again.
+    RemoveVoter,
+    /// A host with publishers and consumers crashes and restarts.
+    ClientCrash,
+    /// The clients are partitioned from one node.
+    ClientPartition,
 }
 
-impl Kind {
-    /// All of them.
+impl FaultKind {
+    /// Every kind of fault.
     pub const ALL: &[Self] = &[
         Self::Kill,
         Self::KillMajority,
         Self::PowerCut,
         Self::PowerCutAll,
         Self::Stop,
-        Self::KeptAway,
+        Self::LongOutage,
         Self::Pause,
-        Self::Halves,
-        Self::OneWay,
-        Self::Bridge,
+        Self::Partition,
+        Self::OneWayPartition,
+        Self::BridgePartition,
         Self::IsolateLeader,
         Self::Loss,
         Self::Delay,
@@ -110,98 +113,102 @@ impl Kind {
         Self::FailedStore,
         Self::TornWrite,
         Self::BitFlip,
-        Self::LateRot,
+        Self::BitRot,
         Self::LostSector,
-        Self::CutFile,
+        Self::TruncatedFile,
         Self::DamagedStore,
         Self::Wipe,
         Self::ClockJump,
         Self::ClockDrift,
-        Self::Transfer,
-        Self::Unseat,
-        Self::ClientDeath,
-        Self::ClientCut,
+        Self::TransferLeader,
+        Self::RemoveVoter,
+        Self::ClientCrash,
+        Self::ClientPartition,
     ];
 }
 
-/// What ends a fault.
+/// An action that ends a fault. Nodes and client hosts are identified by index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Undo {
     /// Start a node that is down.
     Start(usize),
-    /// Start a clients' host.
+    /// Restart a client host.
     StartClients(usize),
-    /// Let messages pass from one host to another.
+    /// Unblock these (sender, receiver) links.
     Unblock(Vec<(String, String)>),
-    /// Let go of what was held between a host and all others.
+    /// Deliver the held traffic between this host and all others.
     Release(String),
-    /// Connections no longer break.
+    /// Stop breaking connections.
     EndLoss,
-    /// Messages are as quick as they were.
+    /// Restore the normal network latency.
     EndDelay,
-    /// A disk is as quick as it was.
-    Quicken(usize),
-    /// A disk answers.
+    /// Restore the normal latency of a disk.
+    EndSlowDisk(usize),
+    /// Let a stalled disk continue.
     Unstall(usize),
-    /// A disk has room.
-    Empty(usize),
+    /// Restore the capacity of a full disk.
+    EndFullDisk(usize),
 }
 
-/// Begins a fault, if it can be had now.
-pub(crate) fn begin(world: &mut World<'_>, kind: Kind, rng: &mut Rng) {
-    let begun = match kind {
-        Kind::Kill
-        | Kind::KillMajority
-        | Kind::PowerCut
-        | Kind::PowerCutAll
-        | Kind::Stop
-        | Kind::KeptAway => process::begin(world, kind, rng),
-        Kind::TornWrite | Kind::Wipe | Kind::BitFlip | Kind::CutFile | Kind::DamagedStore => {
-            damage::begin(world, kind, rng)
-        }
-        Kind::LateRot | Kind::LostSector => damage::begin_late(world, kind, rng),
-        Kind::Pause
-        | Kind::Halves
-        | Kind::OneWay
-        | Kind::Bridge
-        | Kind::IsolateLeader
-        | Kind::Loss
-        | Kind::Delay
-        | Kind::ClientCut => network::begin(world, kind, rng),
-        Kind::SlowDisk | Kind::StalledDisk | Kind::FailedSync | Kind::FullDisk | Kind::FailedStore => {
-            disk::begin(world, kind, rng)
-        }
-        Kind::ClockJump | Kind::ClockDrift => clock::begin(world, kind, rng),
-        Kind::Transfer | Kind::Unseat => members::begin(world, kind, rng),
-        Kind::ClientDeath => clients::begin(world, rng),
+/// Injects a fault. Does nothing if the fault is not possible at the moment.
+pub(crate) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) {
+    let injected = match kind {
+        FaultKind::Kill
+        | FaultKind::KillMajority
+        | FaultKind::PowerCut
+        | FaultKind::PowerCutAll
+        | FaultKind::Stop
+        | FaultKind::LongOutage => process::inject(world, kind, rng),
+        FaultKind::TornWrite
+        | FaultKind::Wipe
+        | FaultKind::BitFlip
+        | FaultKind::TruncatedFile
+        | FaultKind::DamagedStore => damage::inject(world, kind, rng),
+        FaultKind::BitRot | FaultKind::LostSector => damage::inject_while_running(world, kind, rng),
+        FaultKind::Pause
+        | FaultKind::Partition
+        | FaultKind::OneWayPartition
+        | FaultKind::BridgePartition
+        | FaultKind::IsolateLeader
+        | FaultKind::Loss
+        | FaultKind::Delay
+        | FaultKind::ClientPartition => network::inject(world, kind, rng),
+        FaultKind::SlowDisk
+        | FaultKind::StalledDisk
+        | FaultKind::FailedSync
+        | FaultKind::FullDisk
+        | FaultKind::FailedStore => disk::inject(world, kind, rng),
+        FaultKind::ClockJump | FaultKind::ClockDrift => clock::inject(world, kind, rng),
+        FaultKind::TransferLeader | FaultKind::RemoveVoter => members::inject(world, kind, rng),
+        FaultKind::ClientCrash => clients::inject(world, rng),
     };
-    if let Some(what) = begun {
+    if let Some(description) = injected {
         world.faults += 1;
-        trace::line(format_args!("FAULT {kind:?}: {what}"));
+        trace::line(format_args!("FAULT {kind:?}: {description}"));
     }
 }
 
 /// Ends one fault.
 pub(crate) fn undo(world: &mut World<'_>, undo: &Undo) {
     match undo {
-        Undo::Start(at) => process::start(world, *at),
-        Undo::StartClients(at) => clients::start(world, *at),
+        Undo::Start(index) => process::start(world, *index),
+        Undo::StartClients(index) => clients::start(world, *index),
         Undo::Unblock(links) => network::unblock(world, links),
         Undo::Release(host) => network::release(world, host),
         Undo::EndLoss => network::set_loss(world, 0.0),
         Undo::EndDelay => network::end_delay(world),
-        Undo::Quicken(at) => disk::set_latency(world, *at, Duration::ZERO),
-        Undo::Unstall(at) => disk::unstall(world, *at),
-        Undo::Empty(at) => disk::empty(world, *at),
+        Undo::EndSlowDisk(index) => disk::set_latency(world, *index, Duration::ZERO),
+        Undo::Unstall(index) => disk::unstall(world, *index),
+        Undo::EndFullDisk(index) => disk::restore_capacity(world, *index),
     }
 }
 
-/// Ends all faults and starts everything that is down.
+/// Ends all faults and starts every node and client host that is down.
 pub(crate) fn heal(world: &mut World<'_>) {
-    for (_, undone) in std::mem::take(&mut world.undos) {
-        undo(world, &undone);
+    for (_, action) in std::mem::take(&mut world.undos) {
+        undo(world, &action);
     }
-    for at in 0..world.cluster.nodes.len() {
-        process::start(world, at);
+    for index in 0..world.cluster.nodes.len() {
+        process::start(world, index);
     }
 }

@@ -1,6 +1,6 @@
-//! Links that are cut, held, slow or unreliable.
+//! Network faults: partitions, held traffic, delays and broken connections.
 
-use super::{Kind, Undo};
+use super::{FaultKind, Undo};
 use crate::rng::Rng;
 use crate::trace;
 use crate::workload::HOSTS;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use turmoil::Sim;
 
-/// Who does not hear whom, counted: faults overlap.
+/// The blocked links and the hosts whose traffic is held. Both are reference-counted, because faults overlap.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     blocked: BTreeMap<(String, String), u32>,
@@ -35,7 +35,7 @@ impl Links {
         }
     }
 
-    /// Messages to and from a host wait.
+    /// Holds all traffic to and from a host until it is released.
     fn hold(&mut self, sim: &Sim<'_>, host: &str, others: &[String]) {
         *self.held.entry(host.to_owned()).or_default() += 1;
         for other in others.iter().filter(|other| *other != host) {
@@ -53,41 +53,45 @@ impl Links {
         for other in others.iter().filter(|other| *other != host && !self.held.contains_key(*other)) {
             sim.release(host, other.as_str());
         }
-        // A release makes links whole, also those that somebody else has cut.
+        // turmoil's `release` also repairs links that another fault has blocked, so block them again.
         for (from, to) in self.blocked.keys() {
             sim.partition_oneway(from.as_str(), to.as_str());
         }
     }
 }
 
-pub(super) fn begin(world: &mut World<'_>, kind: Kind, rng: &mut Rng) -> Option<String> {
+pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> Option<String> {
     let nodes = world.cluster.hosts();
-    let lasting = rng.ms(200, 4_000);
+    let duration = rng.ms(200, 4_000);
     let one = rng.index(nodes.len());
     let other = (one + 1 + rng.index(nodes.len() - 1)) % nodes.len();
     match kind {
-        Kind::Pause => pause(world, one, lasting),
-        Kind::Loss => {
+        FaultKind::Pause => pause(world, one, duration),
+        FaultKind::Loss => {
             let percent = rng.between(1, 10);
-            #[expect(clippy::cast_precision_loss, reason = "a small number")]
+            #[expect(clippy::cast_precision_loss, reason = "the value is at most 10")]
             set_loss(world, percent as f64 / 1_000.0);
-            world.undo_after(lasting, Undo::EndLoss);
-            Some(format!("{percent} of 1,000 messages break a link, for {lasting:?}"))
+            world.undo_after(duration, Undo::EndLoss);
+            Some(format!("{percent} of 1,000 messages break a link, for {duration:?}"))
         }
-        Kind::Delay => {
-            let most = rng.ms(30, 250);
-            world.sim.set_max_message_latency(most);
-            world.undo_after(lasting, Undo::EndDelay);
-            Some(format!("up to {most:?}, for {lasting:?}"))
+        FaultKind::Delay => {
+            let latency_max = rng.ms(30, 250);
+            world.sim.set_max_message_latency(latency_max);
+            world.undo_after(duration, Undo::EndDelay);
+            Some(format!("up to {latency_max:?}, for {duration:?}"))
         }
         _ => {
             let links = match kind {
-                Kind::Halves => both(&[nodes[one].clone()], &rest(&nodes, one), rng.percent(50)),
-                Kind::OneWay => vec![(nodes[one].clone(), nodes[other].clone())],
-                Kind::Bridge => both(&[nodes[one].clone()], &[nodes[other].clone()], false),
-                Kind::IsolateLeader => {
+                FaultKind::Partition => {
+                    links_between(&[nodes[one].clone()], &all_except(&nodes, one), rng.percent(50))
+                }
+                FaultKind::OneWayPartition => vec![(nodes[one].clone(), nodes[other].clone())],
+                FaultKind::BridgePartition => {
+                    links_between(&[nodes[one].clone()], &[nodes[other].clone()], false)
+                }
+                FaultKind::IsolateLeader => {
                     let leader = world.leader()?;
-                    both(&[nodes[leader].clone()], &rest(&nodes, leader), rng.percent(30))
+                    links_between(&[nodes[leader].clone()], &all_except(&nodes, leader), rng.percent(30))
                 }
                 _ => {
                     let clients: Vec<String> = HOSTS.iter().map(|h| (*h).to_owned()).collect();
@@ -95,15 +99,16 @@ pub(super) fn begin(world: &mut World<'_>, kind: Kind, rng: &mut Rng) -> Option<
                 }
             };
             world.links.block(&world.sim, &links);
-            let what = format!("{links:?} for {lasting:?}");
-            world.undo_after(lasting, Undo::Unblock(links));
-            Some(what)
+            let description = format!("{links:?} for {duration:?}");
+            world.undo_after(duration, Undo::Unblock(links));
+            Some(description)
         }
     }
 }
 
-/// Both directions between two sets of nodes; with `clients`, the first set loses its clients too.
-fn both(one: &[String], other: &[String], clients: bool) -> Vec<(String, String)> {
+/// The links between two sets of nodes, in both directions. With `clients`, also those between the first set and the
+/// client hosts.
+fn links_between(one: &[String], other: &[String], clients: bool) -> Vec<(String, String)> {
     let mut links = pairs(one, other);
     if clients {
         let hosts: Vec<String> = HOSTS.iter().map(|h| (*h).to_owned()).collect();
@@ -117,31 +122,36 @@ fn pairs(one: &[String], other: &[String]) -> Vec<(String, String)> {
     one.iter().flat_map(|a| other.iter().flat_map(move |b| pair(a, b))).collect()
 }
 
-fn rest(nodes: &[String], one: usize) -> Vec<String> {
-    nodes.iter().enumerate().filter(|(at, _)| *at != one).map(|(_, node)| node.clone()).collect()
+fn all_except(nodes: &[String], one: usize) -> Vec<String> {
+    nodes
+        .iter()
+        .enumerate()
+        .filter(|(node_index, _)| *node_index != one)
+        .map(|(_, node)| node.clone())
+        .collect()
 }
 
-/// As far as the others can see a process that does not run: nothing comes from it, what is sent to it waits, and its disk
-/// stands still. Its timers go on, which a real pause would not let them; `quorate prove` pauses real processes.
-fn pause(world: &mut World<'_>, at: usize, lasting: Duration) -> Option<String> {
-    let host = world.cluster.node(at).host.clone();
-    let everybody = world.everybody();
-    world.links.hold(&world.sim, &host, &everybody);
-    world.cluster.node(at).disk.stall(true);
-    world.undo_after(lasting, Undo::Release(host.clone()));
-    world.undo_after(lasting, Undo::Unstall(at));
-    Some(format!("{host} for {lasting:?}"))
+/// Imitates a paused process: holds its traffic in both directions and stalls its disk. Unlike in a real pause, its
+/// timers keep running. `quorate prove` pauses real processes.
+fn pause(world: &mut World<'_>, node_index: usize, duration: Duration) -> Option<String> {
+    let host = world.cluster.node(node_index).host.clone();
+    let all_hosts = world.all_hosts();
+    world.links.hold(&world.sim, &host, &all_hosts);
+    world.cluster.node(node_index).disk.stall(true);
+    world.undo_after(duration, Undo::Release(host.clone()));
+    world.undo_after(duration, Undo::Unstall(node_index));
+    Some(format!("{host} for {duration:?}"))
 }
 
 pub(super) fn unblock(world: &mut World<'_>, links: &[(String, String)]) {
-    trace::line(format_args!("heals {links:?}"));
+    trace::line(format_args!("unblocking {links:?}"));
     world.links.unblock(&world.sim, links);
 }
 
 pub(super) fn release(world: &mut World<'_>, host: &str) {
-    trace::line(format_args!("{host} goes on"));
-    let everybody = world.everybody();
-    world.links.release(&world.sim, host, &everybody);
+    trace::line(format_args!("{host} resumes"));
+    let all_hosts = world.all_hosts();
+    world.links.release(&world.sim, host, &all_hosts);
 }
 
 pub(super) fn set_loss(world: &mut World<'_>, rate: f64) {

@@ -1,68 +1,69 @@
-//! Processes and machines that die and come back.
+//! Process faults: kills, power cuts and graceful shutdowns, each followed by a restart.
 
-use super::{Kind, Undo};
-use crate::cluster::Process;
+use super::{FaultKind, Undo};
+use crate::cluster::ProcessState;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// What happens to a node.
+/// How a node is brought down.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum Crash {
     Kill,
     PowerCut,
 }
 
-pub(super) fn begin(world: &mut World<'_>, kind: Kind, rng: &mut Rng) -> Option<String> {
-    let up = world.up();
+pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> Option<String> {
+    let up = world.running_nodes();
     match kind {
-        Kind::Kill => one(world, rng, End::Kill, (20, 1_500)),
-        Kind::PowerCut => one(world, rng, End::PowerCut, (20, 1_500)),
-        Kind::KeptAway => one(world, rng, End::Kill, (3_000, 6_000)),
-        Kind::KillMajority => some(world, rng, End::Kill, world.cluster.nodes.len() / 2 + 1),
-        Kind::PowerCutAll => some(world, rng, End::PowerCut, world.cluster.nodes.len()),
+        FaultKind::Kill => crash_one(world, rng, Crash::Kill, (20, 1_500)),
+        FaultKind::PowerCut => crash_one(world, rng, Crash::PowerCut, (20, 1_500)),
+        FaultKind::LongOutage => crash_one(world, rng, Crash::Kill, (3_000, 6_000)),
+        FaultKind::KillMajority => crash_several(world, rng, Crash::Kill, world.cluster.nodes.len() / 2 + 1),
+        FaultKind::PowerCutAll => crash_several(world, rng, Crash::PowerCut, world.cluster.nodes.len()),
         _ => {
-            let at = rng.pick(&up)?;
-            world.cluster.node(at).stop();
-            Some(format!("{} is asked to stop", world.cluster.node(at).host))
+            let node_index = rng.pick(&up)?;
+            world.cluster.node(node_index).stop();
+            Some(format!("{} is asked to stop", world.cluster.node(node_index).host))
         }
     }
 }
 
-fn one(world: &mut World<'_>, rng: &mut Rng, how: End, away_ms: (u64, u64)) -> Option<String> {
-    let at = rng.pick(&world.up())?;
-    down(world, at, how);
-    let away = rng.ms(away_ms.0, away_ms.1);
-    world.undo_after(away, Undo::Start(at));
-    Some(format!("{} for {away:?}", world.cluster.node(at).host))
+fn crash_one(world: &mut World<'_>, rng: &mut Rng, how: Crash, downtime_ms: (u64, u64)) -> Option<String> {
+    let node_index = rng.pick(&world.running_nodes())?;
+    crash(world, node_index, how);
+    let downtime = rng.ms(downtime_ms.0, downtime_ms.1);
+    world.undo_after(downtime, Undo::Start(node_index));
+    Some(format!("{} for {downtime:?}", world.cluster.node(node_index).host))
 }
 
-fn some(world: &mut World<'_>, rng: &mut Rng, how: End, count: usize) -> Option<String> {
-    let mut up = world.up();
-    let mut gone = Vec::new();
-    while gone.len() < count && !up.is_empty() {
-        gone.push(up.swap_remove(rng.index(up.len())));
+fn crash_several(world: &mut World<'_>, rng: &mut Rng, how: Crash, count: usize) -> Option<String> {
+    let mut up = world.running_nodes();
+    let mut victims = Vec::new();
+    while victims.len() < count && !up.is_empty() {
+        victims.push(up.swap_remove(rng.index(up.len())));
     }
-    for at in &gone {
-        down(world, *at, how);
-        let away = rng.ms(20, 1_000);
-        world.undo_after(away, Undo::Start(*at));
+    for node_index in &victims {
+        crash(world, *node_index, how);
+        let downtime = rng.ms(20, 1_000);
+        world.undo_after(downtime, Undo::Start(*node_index));
     }
-    let names: Vec<&str> = gone.iter().map(|at| world.cluster.node(*at).host.as_str()).collect();
+    let names: Vec<&str> =
+        victims.iter().map(|node_index| world.cluster.node(*node_index).host.as_str()).collect();
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-fn down(world: &mut World<'_>, at: usize, how: End) {
-    let node = world.cluster.node(at);
+fn crash(world: &mut World<'_>, node_index: usize, how: Crash) {
+    let node = world.cluster.node(node_index);
     match how {
-        End::Kill => node.kill(&mut world.sim),
-        End::PowerCut => node.cut_power(&mut world.sim),
+        Crash::Kill => node.kill(&mut world.sim),
+        Crash::PowerCut => node.cut_power(&mut world.sim),
     }
 }
 
 /// Starts a node, if it is down.
-pub(super) fn start(world: &mut World<'_>, at: usize) {
-    let node = world.cluster.node(at);
-    if node.process() == Process::Down {
+pub(super) fn start(world: &mut World<'_>, node_index: usize) {
+    let node = world.cluster.node(node_index);
+    if node.process() == ProcessState::Down {
         node.start(&mut world.sim);
     }
 }

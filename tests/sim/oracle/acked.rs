@@ -1,26 +1,27 @@
-//! A committed settle is final: an acked or rejected message has no further attempt, and is settled once.
+//! Invariant: a confirmed ack or reject is final. The message gets no later attempt, and is not settled in a second
+//! attempt.
 
 use super::Violation;
-use super::history::{Arrival, History, Verdict};
+use super::history::{History, ObservedDelivery, Verdict};
 
 const NAME: &str = "acked";
 
-pub(super) fn arrival(history: &mut History, arrival: &Arrival) -> Result<(), Violation> {
+pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) -> Result<(), Violation> {
     let subscription = history.subscriptions.get(&arrival.subscription);
-    let ended = subscription.and_then(|s| s.ended.get(&arrival.position)).copied();
-    match ended {
+    let final_attempt = subscription.and_then(|s| s.final_attempts.get(&arrival.position)).copied();
+    match final_attempt {
         Some(attempt) if arrival.attempt > attempt => {
-            let what = format!(
-                "position {} of subscription {} was settled for good in attempt {attempt} and came again in attempt {}",
+            let detail = format!(
+                "position {} of subscription {} was acked or rejected in attempt {attempt} but redelivered in attempt {}",
                 arrival.position, arrival.subscription, arrival.attempt
             );
-            Err(Violation::new(NAME, what))
+            Err(Violation::new(NAME, detail))
         }
         _ => Ok(()),
     }
 }
 
-pub(super) fn settled(
+pub(super) fn check_settlement(
     history: &mut History,
     subscription: u64,
     position: u64,
@@ -33,20 +34,20 @@ pub(super) fn settled(
     }
     let later = state.leases.range((position, attempt + 1)..=(position, u32::MAX)).next();
     if let Some(((_, later), _)) = later {
-        let what = format!(
-            "attempt {attempt} of position {position} of subscription {subscription} was settled, although attempt {later} had begun"
+        let detail = format!(
+            "attempt {attempt} of position {position} of subscription {subscription} was settled after attempt {later} had started"
         );
-        return Err(Violation::new(NAME, what));
+        return Err(Violation::new(NAME, detail));
     }
     if verdict == Verdict::Reject {
         state.rejected.insert(position);
     }
-    let before = *state.ended.entry(position).or_insert(attempt);
+    let before = *state.final_attempts.entry(position).or_insert(attempt);
     if before != attempt {
-        let what = format!(
-            "position {position} of subscription {subscription} was settled for good in attempts {before} and {attempt}"
+        let detail = format!(
+            "position {position} of subscription {subscription} was acked or rejected in both attempts {before} and {attempt}"
         );
-        return Err(Violation::new(NAME, what));
+        return Err(Violation::new(NAME, detail));
     }
     Ok(())
 }

@@ -1,23 +1,24 @@
-//! What was routed to a subscription is in exactly one place, and the counters say so, on every node alike.
+//! Invariant: every message routed to a subscription is in exactly one state, and the subscription's counters on every
+//! node agree with what the clients saw.
 
 use super::Violation;
 use super::history::Subscription;
 use quorate_consensus::Group;
-use quorate_machine::{Ledger, Machine};
+use quorate_machine::{Machine, MessageCounters};
 
 const NAME: &str = "conservation";
 
-/// Those of the machine's rules that are quickly checked, on one replica while the run goes on.
-pub(super) fn in_passing(node: &str, group: &Group) -> Result<(), Violation> {
-    of_machine(node, group, Machine::violations)
+/// Runs the state machine's cheap consistency checks on one replica. Called periodically during a run.
+pub(super) fn check_replica_quickly(node: &str, group: &Group) -> Result<(), Violation> {
+    check_state_machine(node, group, Machine::violations)
 }
 
-/// The machine's own rules, on one replica.
-pub(super) fn replica(node: &str, group: &Group) -> Result<(), Violation> {
-    of_machine(node, group, Machine::check)
+/// Runs all of the state machine's consistency checks on one replica.
+pub(super) fn check_replica(node: &str, group: &Group) -> Result<(), Violation> {
+    check_state_machine(node, group, Machine::check)
 }
 
-fn of_machine(
+fn check_state_machine(
     node: &str,
     group: &Group,
     rules: impl Fn(&Machine) -> Vec<quorate_machine::Violation>,
@@ -29,44 +30,53 @@ fn of_machine(
     }
 }
 
-/// A subscription that was drained, as a node describes it.
-pub(super) fn drained(node: &str, subscription: &Subscription, ledger: &Ledger) -> Result<(), Violation> {
+/// Compares a node's counters for a drained subscription with the history.
+pub(super) fn check_drained(
+    node: &str,
+    subscription: &Subscription,
+    counters: &MessageCounters,
+) -> Result<(), Violation> {
     let name = &subscription.name;
-    let failed = ledger.dropped + ledger.dead_lettered + ledger.dead;
-    let ended = ledger.acked + ledger.purged + ledger.expired + failed;
-    if ended != ledger.routed {
-        return Err(Violation::new(NAME, format!("{node}: {name} is drained, but its ledger is {ledger:?}")));
+    let failed = counters.dropped + counters.dead_lettered + counters.dead;
+    let finished = counters.acked + counters.purged + counters.expired + failed;
+    if finished != counters.routed {
+        return Err(Violation::new(NAME, format!("{node}: {name} is drained, but has {counters:?}")));
     }
-    let seen = subscription.places.len() as u64;
-    // An attempt counts when its message may have been sent.
-    let given_up = if subscription.gives_up { ledger.dead_lettered + ledger.dead } else { 0 };
-    let gave_way = if subscription.gives_way { failed } else { 0 };
-    let given_up = given_up.max(gave_way);
-    let all = !subscription.purged && !subscription.gives_up && !subscription.gives_way;
-    if seen + ledger.purged + given_up < ledger.routed || (all && seen != ledger.routed) {
-        let what = format!("{node}: {name} delivered {seen} messages, but its ledger is {ledger:?}");
-        return Err(Violation::new(NAME, what));
+    let delivered = subscription.delivered.len() as u64;
+    // An attempt counts as soon as the message may have been sent, so a dead letter may never have been delivered.
+    let dead_lettered = if subscription.limits_attempts { counters.dead_lettered + counters.dead } else { 0 };
+    let evicted = if subscription.evicts { failed } else { 0 };
+    let dead_lettered = dead_lettered.max(evicted);
+    let must_deliver_all = !subscription.purged && !subscription.limits_attempts && !subscription.evicts;
+    if delivered + counters.purged + dead_lettered < counters.routed
+        || (must_deliver_all && delivered != counters.routed)
+    {
+        let detail = format!("{node}: {name} delivered {delivered} messages, but has {counters:?}");
+        return Err(Violation::new(NAME, detail));
     }
-    // A settle that was answered is counted; one whose answer was lost may be.
-    let settled = subscription.ended.len() as u64;
-    if settled > ledger.acked + failed {
-        let what = format!("{node}: {settled} settles of {name} were answered, but its ledger is {ledger:?}");
-        return Err(Violation::new(NAME, what));
+    // The counters include every confirmed settlement, and possibly some whose response was lost.
+    let settled = subscription.final_attempts.len() as u64;
+    if settled > counters.acked + failed {
+        let detail = format!("{node}: {name} confirmed {settled} settlements, but has {counters:?}");
+        return Err(Violation::new(NAME, detail));
     }
     Ok(())
 }
 
-/// A subscription whose consumers ack only with a result, in one commit: there are as many results as acks.
-pub(super) fn committed(
+/// Checks a subscription whose consumers publish a result in the same commit as each ack: the number of results must
+/// equal the number of acks.
+pub(super) fn check_results(
     node: &str,
     subscription: &Subscription,
-    ledger: &Ledger,
+    counters: &MessageCounters,
     results: Option<u64>,
 ) -> Result<(), Violation> {
-    if results == Some(ledger.acked) {
+    if results == Some(counters.acked) {
         return Ok(());
     }
-    let what =
-        format!("{node}: {} acked {} messages, of which {results:?} came", subscription.name, ledger.acked);
-    Err(Violation::new("exactly_once", what))
+    let detail = format!(
+        "{node}: {} has {} acked messages, but {results:?} results",
+        subscription.name, counters.acked
+    );
+    Err(Violation::new("exactly_once", detail))
 }

@@ -1,15 +1,15 @@
-//! A message is stored once, however often its publish was sent.
+//! Invariant: a message is stored only once, no matter how often its publish was retried.
 
 use super::Violation;
-use super::history::{History, Uid};
+use super::history::{History, MessageUid};
 
-/// A message was seen at an offset of its topic.
-pub(super) fn place(history: &mut History, offset: u64, uid: Uid) -> Result<(), Violation> {
+/// Records the offset at which a message was seen. Fails if it was seen at another offset before.
+pub(super) fn record_offset(history: &mut History, offset: u64, uid: MessageUid) -> Result<(), Violation> {
     let Some(message) = history.messages.get_mut(&uid) else { return Ok(()) };
     let before = *message.offset.get_or_insert(offset);
     if before == offset {
         return Ok(());
     }
-    let what = format!("message {} is stored at offset {before} and at {offset}", uid.0);
-    Err(Violation::new("duplicates", what))
+    let detail = format!("message {} is stored at offset {before} and at {offset}", uid.0);
+    Err(Violation::new("duplicates", detail))
 }

@@ -1,36 +1,38 @@
-//! A node is taken for dead only when it was not heard of for a whole session timeout (DESIGN §6.5): in half of one it has
-//! stopped to deliver.
+//! Invariant: a leader expires a node only after a full session timeout without a heartbeat from it.
+//!
+//! A node that is cut off stops delivering after half a timeout, so it has stopped before its leases are given to other
+//! consumers.
 
 use super::Violation;
 use crate::world::TICK;
 use quorate_types::NodeId;
-use quorate_types::probe::Fact;
+use quorate_types::simulation::Fact;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Who heard of whom, and when.
+/// Tracks when each node last received a heartbeat from each other node.
 #[derive(Default)]
-pub(crate) struct Expiry {
+pub(crate) struct ExpiryChecker {
     pub(crate) session_timeout: Duration,
-    heard: BTreeMap<(NodeId, NodeId), Duration>,
+    last_heartbeat: BTreeMap<(NodeId, NodeId), Duration>,
 }
 
-impl Expiry {
-    pub(super) fn take(&mut self, fact: &Fact, now: Duration) -> Result<(), Violation> {
+impl ExpiryChecker {
+    pub(super) fn check(&mut self, fact: &Fact, now: Duration) -> Result<(), Violation> {
         match *fact {
-            Fact::Heard { by, node } => {
-                self.heard.insert((by, node), now);
+            Fact::HeartbeatReceived { by, node } => {
+                self.last_heartbeat.insert((by, node), now);
                 Ok(())
             }
-            Fact::Expires { by, node } => match self.heard.get(&(by, node)) {
-                // A node's clock is up to a tick of the simulator ahead of the one that is looked at here.
-                Some(heard) if now.saturating_sub(*heard) + TICK < self.session_timeout => {
-                    let what = format!(
-                        "node {by} takes node {node} for dead, which it heard of {:?} ago; the timeout is {:?}",
-                        now.saturating_sub(*heard),
+            Fact::NodeExpiring { by, node } => match self.last_heartbeat.get(&(by, node)) {
+                // A node's clock can be up to one tick ahead of `now`.
+                Some(last_heartbeat) if now.saturating_sub(*last_heartbeat) + TICK < self.session_timeout => {
+                    let detail = format!(
+                        "node {by} expires node {node} only {:?} after its last heartbeat; the timeout is {:?}",
+                        now.saturating_sub(*last_heartbeat),
                         self.session_timeout
                     );
-                    Err(Violation::new("expiry", what))
+                    Err(Violation::new("expiry", detail))
                 }
                 _ => Ok(()),
             },

@@ -1,4 +1,7 @@
-//! What was asked, answered and delivered.
+//! The history of a run: the publishes of the clients, their outcomes, and the deliveries.
+//!
+//! The history identifies topics and subscriptions by its own numbers, so a name that is deleted and created again
+//! counts as a different object. Each payload contains the [`MessageUid`] of its message.
 
 use super::leases::Lease;
 use quorate_types::{Filter, Subject, SubscriptionId, TopicId};
@@ -6,43 +9,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A message, for the whole run.
+/// Identifies a message within a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Uid(pub(crate) u64);
+pub(crate) struct MessageUid(pub(crate) u64);
 
-/// A publish as it was sent. Topics and subscriptions are numbered: a name that is created again is another one.
+/// A message as its publisher sent it.
 #[derive(Clone, Debug)]
-pub(crate) struct Sent {
+pub(crate) struct SentMessage {
     pub(crate) topic: u64,
     pub(crate) publisher: u64,
     pub(crate) subject: String,
     pub(crate) key: Option<u64>,
-    /// It waits for a time before it is delivered.
+    /// The message has a delivery delay.
     pub(crate) scheduled: bool,
-    /// It has the header that a subscription may ask for.
+    /// The message has the marker header, which a header binding selects.
     pub(crate) marked: bool,
     pub(crate) at: Duration,
 }
 
-/// What became of a publish.
+/// The outcome of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// Confirmed at this offset.
     Confirmed { offset: u64 },
-    /// It is not stored and never will be.
+    /// The message is not stored and never will be.
     Failed,
-    /// Nobody knows.
+    /// The message may or may not be stored.
     Unknown,
 }
 
-/// A publish and what is known of it.
+/// A published message and what has been observed about it.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
-    pub(crate) sent: Sent,
-    /// Numbers the publisher's messages.
+    pub(crate) sent: SentMessage,
+    /// Counts the messages of one publisher, starting at 1.
     pub(crate) number: u64,
     pub(crate) outcome: Option<Outcome>,
-    /// Where it was seen, by a receipt, a reader or a consumer.
+    /// The offset reported by a receipt, a reader or a consumer.
     pub(crate) offset: Option<u64>,
 }
 
@@ -55,11 +58,11 @@ pub(crate) enum Verdict {
     Extend,
 }
 
-/// A delivery as a consumer saw it.
+/// A delivery as a consumer received it.
 #[derive(Clone, Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct ObservedDelivery {
     pub(crate) subscription: u64,
-    /// The id that the cluster gave the attached consumer.
+    /// The ID that the cluster assigned to the consumer, prefixed with the Raft group.
     pub(crate) consumer: String,
     pub(crate) position: u64,
     pub(crate) attempt: u32,
@@ -69,140 +72,143 @@ pub(crate) struct Arrival {
     pub(crate) headers: Vec<(String, Vec<u8>)>,
 }
 
-/// A subscription and what came of it.
+/// The settings of a subscription, and its observed deliveries and settlements.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subscription {
     pub(crate) name: String,
-    /// Topics, by number, and filters.
+    /// Topic number and filter of each binding.
     pub(crate) bindings: Vec<(u64, String)>,
-    /// Its consumers commit each ack with a message to this topic, to which nothing else is published.
+    /// The topic to which the consumers publish one result in the same commit as each ack. It gets no other messages.
     pub(crate) results: Option<u64>,
-    /// Since when it is certain to get what is published.
-    pub(crate) bound: Option<Duration>,
-    /// After so long a lease ends by itself.
+    /// The subscription must receive all matching messages sent after this time.
+    pub(crate) bound_at: Option<Duration>,
+    /// Time after which an unsettled lease expires.
     pub(crate) lease_timeout: Duration,
-    /// How many consumers ever attached to it, or tried to. One that attaches again by itself is the same one.
+    /// Number of consumers that have attached or tried to. Automatic reconnects do not count.
     pub(crate) consumers: u64,
-    /// Somebody has asked for its end.
+    /// A client has requested deletion of the subscription.
     pub(crate) deleted: bool,
-    /// Somebody has asked for a purge: what was published before may be gone, and is counted.
+    /// A client has requested a purge, so earlier messages may be counted as purged instead of being delivered.
     pub(crate) purged: bool,
-    /// What was sent until then may be gone by a purge: when the last one was answered, or for ever when one was not.
+    /// Messages sent up to this time may have been purged. It is the time of the last purge's response, or
+    /// `Duration::MAX` if a purge got no response.
     pub(crate) purged_until: Duration,
-    /// Position → topic and offset.
-    pub(crate) places: BTreeMap<u64, (u64, u64)>,
+    /// Position → topic and offset, for each delivered message.
+    pub(crate) delivered: BTreeMap<u64, (u64, u64)>,
     /// Position and attempt → consumer.
     pub(crate) leases: BTreeMap<(u64, u32), String>,
-    /// Position → attempt that was acked or rejected for good.
-    pub(crate) ended: BTreeMap<u64, u32>,
-    /// Those of them that were rejected.
+    /// Position → the attempt in which the message was acked or rejected.
+    pub(crate) final_attempts: BTreeMap<u64, u32>,
+    /// Positions that were rejected.
     pub(crate) rejected: BTreeSet<u64>,
-    /// It gives messages up after some attempts. Nobody can say that a message came each time that it was sent.
-    pub(crate) gives_up: bool,
-    /// It has a dead-letter topic.
-    pub(crate) buries: bool,
-    /// Its messages come in the order of positions, as far as none comes back.
-    pub(crate) orderly: bool,
-    /// Keys stick to its consumers.
-    pub(crate) keyed: bool,
-    /// Key → newest position of it that came, of those that wait for no time.
-    pub(crate) keys: BTreeMap<u64, u64>,
-    /// What is unsettled in it is never more than it may be: all that comes to it is published to its topics.
-    pub(crate) limited: bool,
-    /// Its oldest messages give way when it is full.
-    pub(crate) gives_way: bool,
-    /// Beside what its bindings say it gets every marked message of their topics.
-    pub(crate) wants_marked: bool,
+    /// The subscription limits attempts. An attempt can count without reaching a consumer, so a message can be
+    /// dead-lettered without ever being delivered.
+    pub(crate) limits_attempts: bool,
+    /// The subscription has a dead-letter topic.
+    pub(crate) has_dead_letter_topic: bool,
+    /// First deliveries happen in position order.
+    pub(crate) in_order: bool,
+    /// The subscription is key-shared.
+    pub(crate) key_shared: bool,
+    /// Key → highest delivered position, ignoring scheduled messages.
+    pub(crate) last_position_by_key: BTreeMap<u64, u64>,
+    /// The backlog can never exceed its limit. False if a backfill can exceed it.
+    pub(crate) has_strict_limit: bool,
+    /// The subscription evicts its oldest messages when it is full.
+    pub(crate) evicts: bool,
+    /// In addition to its filters, the subscription selects every marked message of its topics.
+    pub(crate) selects_marked: bool,
 }
 
-/// Everything.
+/// The requests and observations of all clients in a run.
 #[derive(Default)]
 pub(crate) struct History {
-    pub(crate) messages: BTreeMap<Uid, Message>,
+    pub(crate) messages: BTreeMap<MessageUid, Message>,
     /// Names of topics by number.
     pub(crate) topics: BTreeMap<u64, String>,
-    /// The one that nobody publishes to: subscriptions leave there what they give up.
-    pub(crate) dead_letters: Option<u64>,
-    /// Names of those that have it, or are about to be created so: what gives way in them may come before their creation is answered.
-    pub(crate) buriers: BTreeSet<String>,
-    /// Topics that nobody publishes to: from which one messages are passed on to each, and with which subjects.
-    pub(crate) onward: BTreeMap<u64, (String, &'static [&'static str])>,
-    /// Messages of which a replica says that they gave way in a full subscription.
-    pub(super) gave_way: BTreeSet<(SubscriptionId, TopicId, u64)>,
-    /// Topic that messages are passed on to, and message → where it was seen there.
-    pub(super) passed_on: BTreeMap<(u64, Uid), u64>,
+    /// The dead-letter topic. Clients do not publish to it.
+    pub(crate) dead_letter_topic: Option<u64>,
+    /// Names of the subscriptions that use the dead-letter topic. A name is added before the subscription is created,
+    /// because evicted messages can be delivered before the creation is confirmed.
+    pub(crate) dead_letter_sources: BTreeSet<String>,
+    /// Destination topic → its source topic and the subjects forwarded to it. Clients do not publish to destinations.
+    pub(crate) forwarding: BTreeMap<u64, (String, &'static [&'static str])>,
+    /// Messages (subscription, topic, offset) that a replica evicted from a full subscription.
+    pub(super) evicted: BTreeSet<(SubscriptionId, TopicId, u64)>,
+    /// Destination topic and forwarded message → its offset in that topic.
+    pub(super) forwarded: BTreeMap<(u64, MessageUid), u64>,
     pub(crate) subscriptions: BTreeMap<u64, Subscription>,
     /// Topic and offset → message.
-    pub(crate) stored: BTreeMap<(u64, u64), Uid>,
-    /// Consumer → what it was granted, in order.
+    pub(crate) stored: BTreeMap<(u64, u64), MessageUid>,
+    /// Consumer → its leases by grant number, which counts the messages granted to that consumer.
     pub(super) grants: BTreeMap<String, BTreeMap<u64, Lease>>,
-    /// Consumer → number of the newest grant that came to it.
-    pub(super) arrived: BTreeMap<String, Option<u64>>,
-    numbers: BTreeMap<u64, u64>,
-    next: u64,
+    /// Consumer → grant number of the last message that it received.
+    pub(super) last_grant_received: BTreeMap<String, Option<u64>>,
+    sent_by_publisher: BTreeMap<u64, u64>,
+    last_uid: u64,
 }
 
-/// Room for the message's id and a checksum before its padding.
+/// A payload starts with the message ID and a checksum, 8 bytes each.
 const HEADER_BYTES: usize = 16;
 
 impl History {
-    /// Whether a message is passed on to that topic.
-    pub(super) fn passes_on(&self, sent: &Sent, to: u64) -> bool {
-        self.onward.get(&to).is_some_and(|(from, subjects)| {
+    /// Whether the message should be forwarded to topic `to`.
+    pub(super) fn is_forwarded_to(&self, sent: &SentMessage, to: u64) -> bool {
+        self.forwarding.get(&to).is_some_and(|(from, subjects)| {
             self.topics.get(&sent.topic) == Some(from) && subjects.contains(&sent.subject.as_str())
         })
     }
 
-    pub(super) fn sent(&mut self, sent: Sent) -> Uid {
-        self.next += 1;
-        let uid = Uid(self.next);
-        let number = self.numbers.entry(sent.publisher).or_default();
+    pub(super) fn add_message(&mut self, sent: SentMessage) -> MessageUid {
+        self.last_uid += 1;
+        let uid = MessageUid(self.last_uid);
+        let number = self.sent_by_publisher.entry(sent.publisher).or_default();
         *number += 1;
         self.messages.insert(uid, Message { sent, number: *number, outcome: None, offset: None });
         uid
     }
 
-    pub(super) fn finished(&mut self, uid: Uid, outcome: Outcome) {
+    pub(super) fn set_outcome(&mut self, uid: MessageUid, outcome: Outcome) {
         if let Some(message) = self.messages.get_mut(&uid) {
             message.outcome = Some(outcome);
         }
     }
 
-    /// Nobody waits any more to hear what became of a publish.
-    pub(crate) fn give_up(&mut self, uid: Uid) {
+    /// Marks the outcome of a publish as unknown, unless it already has one. Called when the client stops waiting.
+    pub(crate) fn mark_unknown(&mut self, uid: MessageUid) {
         if let Some(message) = self.messages.get_mut(&uid) {
             message.outcome.get_or_insert(Outcome::Unknown);
         }
     }
 
-    /// Publishers died: nobody will say what became of what they had sent.
+    /// Marks the outcome of all pending publishes of these crashed publishers as unknown.
     pub(crate) fn abandon(&mut self, publishers: &[u64]) {
-        let open = |m: &&mut Message| m.outcome.is_none() && publishers.contains(&m.sent.publisher);
-        self.messages.values_mut().filter(open).for_each(|m| m.outcome = Some(Outcome::Unknown));
+        let is_pending = |m: &&mut Message| m.outcome.is_none() && publishers.contains(&m.sent.publisher);
+        self.messages.values_mut().filter(is_pending).for_each(|m| m.outcome = Some(Outcome::Unknown));
     }
 
-    /// A number for a topic that is about to be created.
-    pub(crate) fn topic(&mut self, name: &str) -> u64 {
+    /// Registers a topic and returns its number.
+    pub(crate) fn add_topic(&mut self, name: &str) -> u64 {
         let number = self.topics.len() as u64;
         self.topics.insert(number, name.to_owned());
         number
     }
 
-    /// A number for a subscription that is about to be created.
-    pub(crate) fn subscription(&mut self, name: &str, bindings: Vec<(u64, String)>) -> u64 {
+    /// Registers a subscription and returns its number.
+    pub(crate) fn add_subscription(&mut self, name: &str, bindings: Vec<(u64, String)>) -> u64 {
         let number = self.subscriptions.len() as u64;
         let subscription = Subscription { name: name.to_owned(), bindings, ..Subscription::default() };
         self.subscriptions.insert(number, subscription);
         number
     }
 
-    pub(crate) fn confirmed(&self) -> usize {
+    pub(crate) fn confirmed_count(&self) -> usize {
         let confirmed = |m: &&Message| matches!(m.outcome, Some(Outcome::Confirmed { .. }));
         self.messages.values().filter(confirmed).count()
     }
 
     /// Highest confirmed offset of each key of a topic.
-    pub(crate) fn newest_of_keys(&self, topic: u64) -> BTreeMap<u64, u64> {
+    pub(crate) fn newest_confirmed_by_key(&self, topic: u64) -> BTreeMap<u64, u64> {
         let mut newest = BTreeMap::new();
         for message in self.messages.values().filter(|m| m.sent.topic == topic) {
             if let (Some(Outcome::Confirmed { offset }), Some(key)) = (message.outcome, message.sent.key) {
@@ -226,36 +232,36 @@ impl History {
 }
 
 impl Subscription {
-    /// Whether a message of a topic is for it.
-    pub(crate) fn wants(&self, topic: u64, subject: &str, marked: bool) -> bool {
+    /// Whether the subscription's bindings select a message with this topic, subject and marker.
+    pub(crate) fn selects_message(&self, topic: u64, subject: &str, marked: bool) -> bool {
         let Ok(subject) = Subject::parse(subject) else { return false };
         let matches =
             |filter: &str| Filter::parse(filter).is_ok_and(|filter| filter.matches(subject.as_str()));
-        let selects = |filter: &str| matches(filter) || (self.wants_marked && marked);
+        let selects = |filter: &str| matches(filter) || (self.selects_marked && marked);
         self.bindings.iter().any(|(bound, filter)| *bound == topic && selects(filter))
     }
 }
 
-/// The payload of a message: its id, a checksum, padding.
-pub(crate) fn payload(uid: Uid, padding: usize) -> Vec<u8> {
+/// Builds the payload of a message: its ID, a checksum and `padding` more bytes.
+pub(crate) fn payload(uid: MessageUid, padding: usize) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_BYTES];
     let filler = (uid.0..).map(|at| u8::try_from(at % 251).unwrap_or(0));
     bytes.extend(filler.take(padding));
-    if let Some(place) = bytes.get_mut(..8) {
-        place.copy_from_slice(&uid.0.to_le_bytes());
+    if let Some(field) = bytes.get_mut(..8) {
+        field.copy_from_slice(&uid.0.to_le_bytes());
     }
     let sum = checksum(&bytes);
-    if let Some(place) = bytes.get_mut(8..HEADER_BYTES) {
-        place.copy_from_slice(&sum.to_le_bytes());
+    if let Some(field) = bytes.get_mut(8..HEADER_BYTES) {
+        field.copy_from_slice(&sum.to_le_bytes());
     }
     bytes
 }
 
-/// The message in a payload; `None` when it is not one of ours.
-pub(crate) fn uid_of(bytes: &[u8]) -> Option<Uid> {
+/// Reads the message ID from a payload. Returns `None` if the payload is too short or its checksum is wrong.
+pub(crate) fn uid_of(bytes: &[u8]) -> Option<MessageUid> {
     let uid = u64::from_le_bytes(bytes.get(..8)?.try_into().ok()?);
     let sum = u64::from_le_bytes(bytes.get(8..HEADER_BYTES)?.try_into().ok()?);
-    (sum == checksum(bytes)).then_some(Uid(uid))
+    (sum == checksum(bytes)).then_some(MessageUid(uid))
 }
 
 fn checksum(bytes: &[u8]) -> u64 {

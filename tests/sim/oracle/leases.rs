@@ -1,22 +1,23 @@
-//! A message is leased to one consumer at a time, and delivered under its lease only.
+//! Invariant: each attempt of a message is leased to one consumer, and is delivered only to that consumer.
 //!
-//! The leases are told by the replicas, exactly. On the sockets a delivery may be late (DESIGN §6.5), but it is never
-//! somebody else's.
+//! Replicas report every *grant*: the lease of one message to a consumer. The grants of each consumer are numbered. A
+//! delivery can arrive after its lease has ended, but never at a consumer that was not granted the lease.
 
 use super::Violation;
-use super::history::{Arrival, History};
+use super::history::{History, ObservedDelivery};
 
 const NAME: &str = "leases";
 
-/// An attempt to have a message processed.
+/// One delivery attempt of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lease {
     pub(super) position: u64,
     pub(super) attempt: u32,
 }
 
-/// A replica has leased `count` messages to a consumer, which had been granted `before` already.
-pub(super) fn granted(
+/// Records that a replica leased `count` messages to a consumer that had `before` earlier grants. All replicas must
+/// report the same grants.
+pub(super) fn record_grants(
     history: &mut History,
     consumer: &str,
     first: Lease,
@@ -28,46 +29,47 @@ pub(super) fn granted(
         let lease = Lease { position: first.position + at, ..first };
         let known = *grants.entry(before + at).or_insert(lease);
         if known != lease {
-            let what = format!("grant {} of consumer {consumer} is {known:?} and {lease:?}", before + at);
-            return Err(Violation::new(NAME, what));
+            let detail =
+                format!("replicas disagree on grant {} of {consumer}: {known:?}, {lease:?}", before + at);
+            return Err(Violation::new(NAME, detail));
         }
     }
     Ok(())
 }
 
-pub(super) fn arrival(history: &mut History, arrival: &Arrival) -> Result<(), Violation> {
-    let Arrival { consumer, position, attempt, .. } = arrival;
+pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) -> Result<(), Violation> {
+    let ObservedDelivery { consumer, position, attempt, .. } = arrival;
     let lease = Lease { position: *position, attempt: *attempt };
     let Some(subscription) = history.subscriptions.get_mut(&arrival.subscription) else { return Ok(()) };
     let holder = subscription.leases.entry((*position, *attempt)).or_insert_with(|| consumer.clone());
     if holder != consumer {
-        let what = format!(
-            "{lease:?} of subscription {} came to consumer {holder} and to {consumer}",
+        let detail = format!(
+            "{lease:?} of subscription {} was delivered to both consumers {holder} and {consumer}",
             arrival.subscription
         );
-        return Err(Violation::new(NAME, what));
+        return Err(Violation::new(NAME, detail));
     }
     // A released message can be granted to the same consumer again, in the same attempt.
     let grants = history.grants.get(consumer).into_iter().flatten().filter(|(_, granted)| **granted == lease);
-    let previous = history.arrived.get(consumer).copied().flatten();
+    let previous = history.last_grant_received.get(consumer).copied().flatten();
     let Some((number, _)) = grants.min_by_key(|(number, _)| Some(**number) <= previous) else {
-        let what = format!(
-            "{lease:?} of subscription {} came to consumer {consumer}, to which it is not leased",
+        let detail = format!(
+            "{lease:?} of subscription {} was delivered to consumer {consumer}, which does not hold it",
             arrival.subscription
         );
-        return Err(Violation::new(NAME, what));
+        return Err(Violation::new(NAME, detail));
     };
-    arrived_in_order(history, consumer, *number)
+    check_grant_order(history, consumer, *number)
 }
 
-/// A consumer gets its messages in the order in which they were granted to it.
-fn arrived_in_order(history: &mut History, consumer: &str, number: u64) -> Result<(), Violation> {
-    let history_of = history.arrived.entry(consumer.to_owned()).or_default();
-    if let Some(before) = history_of.replace(number)
+/// Checks that a consumer receives its messages in the order in which they were granted.
+fn check_grant_order(history: &mut History, consumer: &str, number: u64) -> Result<(), Violation> {
+    let last_received = history.last_grant_received.entry(consumer.to_owned()).or_default();
+    if let Some(before) = last_received.replace(number)
         && before >= number
     {
-        let what = format!("consumer {consumer} got grant {number} after grant {before}");
-        return Err(Violation::new(NAME, what));
+        let detail = format!("consumer {consumer} got grant {number} after grant {before}");
+        return Err(Violation::new(NAME, detail));
     }
     Ok(())
 }

@@ -1,76 +1,79 @@
-//! What must hold, whatever happened: one file for each invariant.
+//! The oracle: checks the invariants that must hold under any faults. Each invariant has its own file.
 //!
-//! Those that a single event can break are checked while the run goes on ([`Oracle`]); those that need everything to
-//! have settled are checked at the end ([`settled`]).
+//! [`Oracle`] checks each event as it happens. Events are the clients' observations and the *facts* that nodes report
+//! through the simulation hooks. Invariants that hold only once the cluster is idle are checked at the end of a run, in
+//! [`end_of_run`].
 
 mod acked;
 mod backlog;
 mod conservation;
 mod content;
+mod dead_letters;
 mod duplicates;
+pub(crate) mod end_of_run;
 mod expiry;
+mod forwarding;
 mod history;
 mod leases;
-mod letters;
 mod lost;
-mod onward;
 mod order;
 mod raft;
 mod replicas;
 mod replies;
-pub(crate) mod settled;
 
-pub(crate) use history::{Arrival, History, Outcome, Sent, Uid, Verdict, payload, uid_of};
+pub(crate) use history::{
+    History, MessageUid, ObservedDelivery, Outcome, SentMessage, Verdict, payload, uid_of,
+};
 
 use crate::determinism;
 use crate::trace;
-use quorate_types::probe::{self, Fact};
+use quorate_types::simulation::{self, Fact};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An invariant that does not hold.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// Its name: the file in which it is.
+    /// Name of the invariant, usually that of the file that checks it.
     pub invariant: String,
-    /// What was seen.
-    pub what: String,
+    /// A description of the violation.
+    pub detail: String,
 }
 
 impl Violation {
-    pub(crate) fn new(invariant: &str, what: impl Into<String>) -> Self {
-        Self { invariant: invariant.to_owned(), what: what.into() }
+    pub(crate) fn new(invariant: &str, detail: impl Into<String>) -> Self {
+        Self { invariant: invariant.to_owned(), detail: detail.into() }
     }
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.invariant, self.what)
+        write!(f, "{}: {}", self.invariant, self.detail)
     }
 }
 
-/// Everything that was seen, and the first thing that must not be.
+/// Records the events of a run, checks them, and keeps the first violation.
 #[derive(Default)]
 pub(crate) struct Oracle {
     pub(crate) history: History,
-    raft: raft::Raft,
-    pub(crate) expiry: expiry::Expiry,
-    pub(crate) replies: replies::Replies,
+    raft: raft::RaftChecker,
+    pub(crate) expiry: expiry::ExpiryChecker,
+    pub(crate) replies: replies::ReplyChecker,
     violation: Option<Violation>,
 }
 
 impl Oracle {
-    /// Notes a violation; the first one counts.
-    pub(crate) fn found(&mut self, violation: Violation) {
+    /// Records a violation, unless an earlier one is already recorded.
+    pub(crate) fn report(&mut self, violation: Violation) {
         if self.violation.is_none() {
             trace::line(format_args!("VIOLATION {violation}"));
             self.violation = Some(violation);
         }
     }
 
-    pub(crate) fn check(&mut self, checked: Result<(), Violation>) {
-        if let Err(violation) = checked {
-            self.found(violation);
+    pub(crate) fn check(&mut self, result: Result<(), Violation>) {
+        if let Err(violation) = result {
+            self.report(violation);
         }
     }
 
@@ -82,81 +85,89 @@ impl Oracle {
         self.violation.take()
     }
 
-    /// A replica did something.
-    pub(crate) fn fact(&mut self, fact: &Fact) {
-        let checked = match fact {
+    /// Checks a fact that a node reported.
+    pub(crate) fn check_fact(&mut self, fact: &Fact) {
+        let result = match fact {
             Fact::Leased { group, consumer, position, count, attempt, granted_before } => {
                 let first = leases::Lease { position: *position, attempt: *attempt };
-                // Each group counts its sessions.
+                // Consumer IDs are unique only within a group.
                 let consumer = format!("{group}:{consumer}");
-                leases::granted(&mut self.history, &consumer, first, *count, *granted_before)
+                leases::record_grants(&mut self.history, &consumer, first, *count, *granted_before)
             }
-            Fact::GaveWay { subscription, topic, offset, count, .. } => {
-                backlog::gave_way(&mut self.history, (*subscription, *topic), *offset, *count);
+            Fact::Evicted { subscription, topic, offset, count, .. } => {
+                backlog::record_eviction(&mut self.history, (*subscription, *topic), *offset, *count);
                 Ok(())
             }
-            Fact::Heard { .. } | Fact::Expires { .. } => self.expiry.take(fact, determinism::elapsed()),
-            fact => self.raft.take(fact),
+            Fact::HeartbeatReceived { .. } | Fact::NodeExpiring { .. } => {
+                self.expiry.check(fact, determinism::elapsed())
+            }
+            fact => self.raft.check(fact),
         };
-        self.check(checked);
+        self.check(result);
     }
 
-    /// Takes what the replicas told since the last time.
-    pub(crate) fn hear(&mut self) {
-        for fact in probe::take_facts() {
+    /// Traces and checks the facts that nodes have reported since the last call.
+    pub(crate) fn check_new_facts(&mut self) {
+        for fact in simulation::take_facts() {
             trace::fact(&fact);
-            self.fact(&fact);
+            self.check_fact(&fact);
         }
     }
 
-    /// A replica at a moment.
-    pub(crate) fn status(&mut self, node: &str, group: &quorate_consensus::Group) {
-        self.check(raft::indexes_are_ordered(node, &group.status()));
-        self.check(conservation::in_passing(node, group));
-        self.check(backlog::within(&self.history, node, group));
+    /// Checks the current state of a replica.
+    pub(crate) fn check_replica(&mut self, node: &str, group: &quorate_consensus::Group) {
+        self.check(raft::check_index_order(node, &group.status()));
+        self.check(conservation::check_replica_quickly(node, group));
+        self.check(backlog::check_limits(&self.history, node, group));
     }
 
-    /// A publish is about to be sent.
-    pub(crate) fn sent(&mut self, sent: Sent) -> Uid {
-        self.history.sent(sent)
+    /// Records a message that is about to be published and returns its ID.
+    pub(crate) fn record_publish(&mut self, sent: SentMessage) -> MessageUid {
+        self.history.add_message(sent)
     }
 
-    /// What became of a publish.
-    pub(crate) fn published(&mut self, uid: Uid, outcome: Outcome) {
-        self.history.finished(uid, outcome);
-        let checked = content::receipt(&mut self.history, uid);
-        self.check(checked);
+    /// Records and checks the outcome of a publish.
+    pub(crate) fn record_outcome(&mut self, uid: MessageUid, outcome: Outcome) {
+        self.history.set_outcome(uid, outcome);
+        let result = content::check_outcome(&mut self.history, uid);
+        self.check(result);
     }
 
-    /// A consumer is about to attach for the first time.
-    pub(crate) fn consumes(&mut self, subscription: u64) {
+    /// Records that a new consumer is about to attach.
+    pub(crate) fn record_consumer(&mut self, subscription: u64) {
         if let Some(subscription) = self.history.subscriptions.get_mut(&subscription) {
             subscription.consumers += 1;
         }
     }
 
-    /// A message came to a consumer.
-    pub(crate) fn arrived(&mut self, arrival: &Arrival) {
-        // The lease was told before the message came.
-        self.hear();
+    /// Records and checks a delivery to a consumer.
+    pub(crate) fn record_delivery(&mut self, arrival: &ObservedDelivery) {
+        // The fact for this delivery's lease may still be queued.
+        self.check_new_facts();
         let history = &mut self.history;
-        let checked = order::arrival(history, arrival)
-            .and_then(|()| order::of_key(history, arrival))
-            .and_then(|()| content::arrival(history, arrival))
-            .and_then(|()| leases::arrival(history, arrival))
-            .and_then(|()| acked::arrival(history, arrival));
-        self.check(checked);
+        let result = order::check_sole_consumer(history, arrival)
+            .and_then(|()| order::check_key_order(history, arrival))
+            .and_then(|()| content::check_delivery(history, arrival))
+            .and_then(|()| leases::check_delivery(history, arrival))
+            .and_then(|()| acked::check_delivery(history, arrival));
+        self.check(result);
     }
 
-    /// A settle was answered with yes.
-    pub(crate) fn settled(&mut self, subscription: u64, position: u64, attempt: u32, verdict: Verdict) {
-        let checked = acked::settled(&mut self.history, subscription, position, attempt, verdict);
-        self.check(checked);
+    /// Records and checks a confirmed settlement.
+    pub(crate) fn record_settlement(
+        &mut self,
+        subscription: u64,
+        position: u64,
+        attempt: u32,
+        verdict: Verdict,
+    ) {
+        let result = acked::check_settlement(&mut self.history, subscription, position, attempt, verdict);
+        self.check(result);
     }
 
-    /// A message was read from a topic.
-    pub(crate) fn read(&mut self, topic: u64, offset: u64, payload: &[u8]) {
-        let checked = content::stored(&mut self.history, topic, offset, payload);
-        self.check(checked);
+    /// Records and checks a message that was read from a topic.
+    pub(crate) fn record_read(&mut self, topic: u64, offset: u64, payload: &[u8]) {
+        let result = content::check_read(&mut self.history, topic, offset, payload);
+        self.check(result);
     }
 }

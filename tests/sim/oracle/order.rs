@@ -1,84 +1,91 @@
-//! The order of a publisher is kept, in its topic, in every subscription, and on the way to a subscription's only
-//! consumer, whatever becomes of its nodes; that of a key also on the way to several. That a consumer gets what it was
-//! granted in the order of the grants is checked with the leases.
+//! Invariant: a publisher's order is preserved in topics, in subscriptions, and in the deliveries to a subscription's
+//! only consumer, even if nodes fail. With several key-shared consumers, the order of each key is preserved.
+//!
+//! [`super::leases`] checks that each consumer receives messages in the order of its grants.
 
 use super::Violation;
-use super::history::{Arrival, History, uid_of};
+use super::history::{History, ObservedDelivery, uid_of};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const NAME: &str = "order";
-/// A shorter lease may end while its message waits for a slow reader, which gets what was leased later first.
-const PATIENT: Duration = Duration::from_secs(60);
+/// Delivery order is checked only with leases of at least this length. A shorter lease can expire while its message
+/// waits for a slow consumer, which then receives later messages first.
+const LONG_LEASE: Duration = Duration::from_secs(60);
 
-/// What a subscription's only consumer gets for the first time lies behind all that it has got.
-pub(super) fn arrival(history: &History, arrival: &Arrival) -> Result<(), Violation> {
+/// Checks that a subscription's only consumer receives first deliveries in position order.
+pub(super) fn check_sole_consumer(history: &History, arrival: &ObservedDelivery) -> Result<(), Violation> {
     let Some(subscription) = history.subscriptions.get(&arrival.subscription) else { return Ok(()) };
-    let alone = subscription.orderly && subscription.consumers == 1 && subscription.lease_timeout >= PATIENT;
-    let first = !subscription.places.contains_key(&arrival.position);
-    match subscription.places.last_key_value() {
+    let alone =
+        subscription.in_order && subscription.consumers == 1 && subscription.lease_timeout >= LONG_LEASE;
+    let first = !subscription.delivered.contains_key(&arrival.position);
+    match subscription.delivered.last_key_value() {
         Some((newest, _)) if alone && first && *newest > arrival.position => {
-            let what = format!(
+            let detail = format!(
                 "the only consumer of subscription {} got position {} for the first time after {newest}",
                 arrival.subscription, arrival.position
             );
-            Err(Violation::new(NAME, what))
+            Err(Violation::new(NAME, detail))
         }
         _ => Ok(()),
     }
 }
 
-/// Of a key nothing comes for the first time after something that is later in it, whoever gets it.
-pub(super) fn of_key(history: &mut History, arrival: &Arrival) -> Result<(), Violation> {
+/// Checks that the first deliveries of a key are in position order, across all consumers.
+pub(super) fn check_key_order(history: &mut History, arrival: &ObservedDelivery) -> Result<(), Violation> {
     let message = uid_of(&arrival.payload).and_then(|uid| history.messages.get(&uid));
     let Some(key) = message.filter(|m| !m.sent.scheduled).and_then(|m| m.sent.key) else { return Ok(()) };
     let Some(subscription) = history.subscriptions.get_mut(&arrival.subscription) else { return Ok(()) };
-    // What gave way, or was given up when its lease ended, may be on its way still, when a consumer gets what is later in the key.
-    let ends_on_the_way =
-        subscription.gives_way || (subscription.gives_up && subscription.lease_timeout < PATIENT);
-    if !subscription.keyed || ends_on_the_way || subscription.places.contains_key(&arrival.position) {
+    // A message that was evicted, or dead-lettered when its lease expired, can still be in flight while another
+    // consumer receives a later message of the key.
+    let can_finish_in_flight =
+        subscription.evicts || (subscription.limits_attempts && subscription.lease_timeout < LONG_LEASE);
+    if !subscription.key_shared
+        || can_finish_in_flight
+        || subscription.delivered.contains_key(&arrival.position)
+    {
         return Ok(());
     }
-    match subscription.keys.insert(key, arrival.position) {
+    match subscription.last_position_by_key.insert(key, arrival.position) {
         Some(newest) if newest > arrival.position => {
-            let what = format!(
-                "position {} of subscription {} came for the first time after {newest}, which has the same key",
+            let detail = format!(
+                "position {} of subscription {} was first delivered after {newest}, which has the same key",
                 arrival.position, arrival.subscription
             );
-            Err(Violation::new(NAME, what))
+            Err(Violation::new(NAME, detail))
         }
         _ => Ok(()),
     }
 }
 
-/// In every topic the messages of a publisher lie in the order in which it sent them, and in every subscription in the
-/// order of the topic.
-pub(super) fn settled(history: &History) -> Result<(), Violation> {
+/// Checks that each topic stores a publisher's messages in the order in which they were sent, and that each
+/// subscription keeps the order of its topics.
+pub(super) fn check_final(history: &History) -> Result<(), Violation> {
     let mut newest: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
     for ((topic, offset), uid) in &history.stored {
         let Some(message) = history.messages.get(uid) else { continue };
-        let line = (*topic, message.sent.publisher);
-        let before = newest.insert(line, (message.number, *offset));
+        let stream = (*topic, message.sent.publisher);
+        let before = newest.insert(stream, (message.number, *offset));
         if let Some((number, at)) = before
             && number > message.number
         {
-            let what = format!(
-                "publisher {} sent message {number} after {}, and topic {topic} has them at {at} and {offset}",
+            let detail = format!(
+                "publisher {} sent message {number} after {}, but topic {topic} has them at {at} and {offset}",
                 message.sent.publisher, message.number
             );
-            return Err(Violation::new(NAME, what));
+            return Err(Violation::new(NAME, detail));
         }
     }
     for (number, subscription) in &history.subscriptions {
         let mut newest: BTreeMap<u64, u64> = BTreeMap::new();
-        for (position, (topic, offset)) in &subscription.places {
+        for (position, (topic, offset)) in &subscription.delivered {
             if let Some(before) = newest.insert(*topic, *offset)
                 && before >= *offset
             {
-                let what = format!(
-                    "position {position} of subscription {number} is offset {offset} of topic {topic}, behind {before}"
+                let detail = format!(
+                    "position {position} of subscription {number} is offset {offset} of topic {topic}, after offset {before}"
                 );
-                return Err(Violation::new(NAME, what));
+                return Err(Violation::new(NAME, detail));
             }
         }
     }

@@ -1,58 +1,73 @@
-//! Raft's own invariants (Ongaro & Ousterhout 2014, figure 3), and that nobody votes twice, checked on what replicas tell.
+//! Invariants: the safety properties of Raft (Ongaro & Ousterhout 2014, figure 3), and one vote per replica and term.
+//!
+//! The checks use the facts that replicas report when they append, apply, vote or become leader.
 
 use super::Violation;
 use quorate_consensus::GroupStatus;
-use quorate_types::probe::Fact;
+use quorate_types::simulation::Fact;
 use quorate_types::{GroupId, LogId, NodeId, Voter};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "raft";
 
-/// What all replicas told so far.
+/// A model of every Raft group, built from the facts reported so far.
 #[derive(Default)]
-pub(super) struct Raft {
+pub(super) struct RaftChecker {
     leaders: BTreeMap<(GroupId, u64), Voter>,
     votes: BTreeMap<(Voter, GroupId, u64), Voter>,
-    /// Log matching: an entry is named by term and index.
+    /// For log matching: log ID → digest of the entry.
     entries: BTreeMap<(GroupId, LogId), u64>,
-    /// State machine safety: index → what was applied there.
-    applied: BTreeMap<(GroupId, u64), Applied>,
-    /// The newest term in which somebody led.
+    /// For state machine safety: log index → the entry applied at that index.
+    applied: BTreeMap<(GroupId, u64), AppliedEntry>,
+    /// The highest term that has had a leader.
     terms: BTreeMap<GroupId, u64>,
-    /// The log of each replica as far as it is known: index → term.
+    /// The known part of each replica's log: index → term.
     logs: BTreeMap<(Voter, GroupId), BTreeMap<u64, u64>>,
+    /// Each replica's log as it was before each truncation since its last start. A crash undoes a truncation that is not
+    /// synced yet.
+    logs_before_truncation: BTreeMap<(Voter, GroupId), Vec<BTreeMap<u64, u64>>>,
 }
 
-/// An entry that some replica has applied, so that it was committed.
+/// An entry that some replica has applied, which implies that it is committed.
 #[derive(Clone, Copy)]
-struct Applied {
+struct AppliedEntry {
     term: u64,
     state: u64,
-    /// It was committed in this term or before.
+    /// The entry was committed in this term or earlier.
     committed_by: u64,
 }
 
-impl Raft {
-    pub(super) fn take(&mut self, fact: &Fact) -> Result<(), Violation> {
+impl RaftChecker {
+    pub(super) fn check(&mut self, fact: &Fact) -> Result<(), Violation> {
         match *fact {
-            Fact::Appended { voter, group, id, digest } => self.appended(voter, group, id, digest),
+            Fact::Appended { voter, group, id, digest } => self.check_append(voter, group, id, digest),
             Fact::Truncated { voter, group, last } => {
                 let log = self.logs.entry((voter, group)).or_default();
+                self.logs_before_truncation.entry((voter, group)).or_default().push(log.clone());
                 drop(log.split_off(&last.map_or(0, |last| last + 1)));
                 Ok(())
             }
-            Fact::Applied { voter, group, id, state } => self.applied(voter, group, id, state),
+            Fact::Applied { voter, group, id, state } => self.check_apply(voter, group, id, state),
             Fact::Installed { voter, group, last, state } => {
-                // The log follows the snapshot, or begins anew behind it.
+                // The log is kept if it contains the snapshot's last entry. Otherwise it restarts at that entry.
                 let log = self.logs.entry((voter, group)).or_default();
                 if log.get(&last.index).is_none_or(|term| *term != last.term) {
                     log.clear();
                 }
                 log.insert(last.index, last.term);
-                self.applied(voter, group, last, state)
+                self.check_apply(voter, group, last, state)
             }
             Fact::Recovered { voter, group, purged, last } => {
                 let log = self.logs.entry((voter, group)).or_default();
+                let earlier = self.logs_before_truncation.remove(&(voter, group)).unwrap_or_default();
+                let has_last = |log: &BTreeMap<u64, u64>| {
+                    last.is_none_or(|last| log.get(&last.index) == Some(&last.term))
+                };
+                if !has_last(log)
+                    && let Some(restored) = earlier.into_iter().rfind(has_last)
+                {
+                    *log = restored;
+                }
                 drop(log.split_off(&last.map_or(0, |last| last.index + 1)));
                 if let Some(purged) = purged {
                     *log = log.split_off(&purged.index);
@@ -60,30 +75,39 @@ impl Raft {
                 }
                 Ok(())
             }
-            Fact::Leased { .. } | Fact::GaveWay { .. } | Fact::Heard { .. } | Fact::Expires { .. } => Ok(()),
-            Fact::Voted { voter, group, term, candidate } => self.voted(voter, group, term, candidate),
-            Fact::Leads { voter, group, term } => self.leads(voter, group, term),
+            Fact::Leased { .. }
+            | Fact::Evicted { .. }
+            | Fact::HeartbeatReceived { .. }
+            | Fact::NodeExpiring { .. } => Ok(()),
+            Fact::Voted { voter, group, term, candidate } => self.check_vote(voter, group, term, candidate),
+            Fact::Leading { voter, group, term } => self.check_leader(voter, group, term),
         }
     }
 
-    fn appended(&mut self, voter: Voter, group: GroupId, id: LogId, digest: u64) -> Result<(), Violation> {
+    fn check_append(
+        &mut self,
+        voter: Voter,
+        group: GroupId,
+        id: LogId,
+        digest: u64,
+    ) -> Result<(), Violation> {
         self.logs.entry((voter, group)).or_default().insert(id.index, id.term);
         let known = *self.entries.entry((group, id)).or_insert(digest);
         if known == digest {
             return Ok(());
         }
-        Err(violation(format!("log matching: entry {id} of group {group} has two contents, one at {voter}")))
+        Err(violation(format!("log matching: entry {id} of group {group} has different contents at {voter}")))
     }
 
-    fn applied(&mut self, voter: Voter, group: GroupId, id: LogId, state: u64) -> Result<(), Violation> {
-        if !self.holds(voter, group, id) {
+    fn check_apply(&mut self, voter: Voter, group: GroupId, id: LogId, state: u64) -> Result<(), Violation> {
+        if !self.has_entry(voter, group, id) {
             return Err(violation(format!(
-                "{voter} applied entry {id} of group {group}, which its log has not"
+                "{voter} applied entry {id} of group {group}, which is not in its log"
             )));
         }
         let first = !self.applied.contains_key(&(group, id.index));
         let committed_by = self.terms.get(&group).copied().unwrap_or_default();
-        let new = Applied { term: id.term, state, committed_by };
+        let new = AppliedEntry { term: id.term, state, committed_by };
         let known = *self.applied.entry((group, id.index)).or_insert(new);
         if (known.term, known.state) != (id.term, state) {
             return Err(violation(format!(
@@ -91,29 +115,35 @@ impl Raft {
                 known.term, id.index, known.state
             )));
         }
-        // Every majority that there can be, also of two configurations together, has two nodes of the three.
+        // With three nodes, every possible majority includes two nodes, even in a joint configuration.
         let nodes: BTreeSet<NodeId> = self
             .logs
             .keys()
-            .filter(|(of, in_group)| *in_group == group && self.holds(*of, group, id))
-            .map(|(of, _)| of.node)
+            .filter(|(replica, in_group)| *in_group == group && self.has_entry(*replica, group, id))
+            .map(|(replica, _)| replica.node)
             .collect();
         if first && nodes.len() < 2 {
             return Err(violation(format!(
-                "{voter} applied entry {id} of group {group}, which only {nodes:?} have: no majority"
+                "{voter} applied entry {id} of group {group}, which is only on {nodes:?}, not on a majority"
             )));
         }
         Ok(())
     }
 
-    /// Whether a replica's log has the entry, or has gone on from a snapshot that covers it.
-    fn holds(&self, voter: Voter, group: GroupId, id: LogId) -> bool {
+    /// Whether a replica's log contains the entry, or starts after a snapshot that covers it.
+    fn has_entry(&self, voter: Voter, group: GroupId, id: LogId) -> bool {
         let Some(log) = self.logs.get(&(voter, group)) else { return false };
         let purged = log.first_key_value().is_some_and(|(first, _)| *first > id.index);
         purged || log.get(&id.index) == Some(&id.term)
     }
 
-    fn voted(&mut self, voter: Voter, group: GroupId, term: u64, candidate: Voter) -> Result<(), Violation> {
+    fn check_vote(
+        &mut self,
+        voter: Voter,
+        group: GroupId,
+        term: u64,
+        candidate: Voter,
+    ) -> Result<(), Violation> {
         let before = *self.votes.entry((voter, group, term)).or_insert(candidate);
         if before == candidate {
             return Ok(());
@@ -123,7 +153,7 @@ impl Raft {
         )))
     }
 
-    fn leads(&mut self, voter: Voter, group: GroupId, term: u64) -> Result<(), Violation> {
+    fn check_leader(&mut self, voter: Voter, group: GroupId, term: u64) -> Result<(), Violation> {
         let known = *self.leaders.entry((group, term)).or_insert(voter);
         if known != voter {
             return Err(violation(format!(
@@ -132,15 +162,15 @@ impl Raft {
         }
         let newest = self.terms.entry(group).or_default();
         *newest = term.max(*newest);
-        // Leader completeness: what was committed in an earlier term is in this leader's log.
+        // Leader completeness: every entry committed in an earlier term must be in this leader's log.
         let log = self.logs.get(&(voter, group));
         let first = log.and_then(|log| log.keys().next()).copied();
         let committed = self.applied.range((group, first.unwrap_or(0))..=(group, u64::MAX));
         for ((_, index), entry) in committed.filter(|(_, entry)| entry.committed_by < term) {
-            let of = entry.term;
-            if log.and_then(|log| log.get(index)) != Some(&of) {
+            let entry_term = entry.term;
+            if log.and_then(|log| log.get(index)) != Some(&entry_term) {
                 return Err(violation(format!(
-                    "leader completeness: {voter} leads group {group} in term {term} without entry {of}:{index}; its log begins at {first:?} and has term {:?} there",
+                    "leader completeness: {voter} leads group {group} in term {term} without entry {entry_term}:{index}; its log begins at {first:?} and has term {:?} there",
                     log.and_then(|log| log.get(index))
                 )));
             }
@@ -149,17 +179,18 @@ impl Raft {
     }
 }
 
-/// purged ≤ snapshot ≤ applied, as a replica says of itself. That what is applied is in the log, and on a majority of them,
-/// is checked with every entry.
-pub(super) fn indexes_are_ordered(node: &str, status: &GroupStatus) -> Result<(), Violation> {
-    let of = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
-    let (purged, snapshot, applied) = (of(status.purged), of(status.snapshot), of(status.applied));
+/// Checks purged ≤ snapshot ≤ applied in a replica's status. [`RaftChecker`] checks separately that each applied entry
+/// is in the replica's log and on a majority.
+pub(super) fn check_index_order(node: &str, status: &GroupStatus) -> Result<(), Violation> {
+    let entry_count = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
+    let (purged, snapshot, applied) =
+        (entry_count(status.purged), entry_count(status.snapshot), entry_count(status.applied));
     if purged <= snapshot && snapshot <= applied {
         return Ok(());
     }
     Err(violation(format!("{node}: the indexes of group {} are out of order: {status:?}", status.group)))
 }
 
-fn violation(what: String) -> Violation {
-    Violation::new(NAME, what)
+fn violation(detail: String) -> Violation {
+    Violation::new(NAME, detail)
 }

@@ -1,12 +1,12 @@
-//! When all has settled, every replica of a group is the same.
+//! Invariant: once the cluster is idle, all replicas of a group have the same state.
 
 use super::Violation;
 use quorate_consensus::{Group, GroupStatus};
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
 
-/// Whether all replicas have applied the same; says what differs.
-pub(super) fn alike(replicas: &[(String, Vec<Group>)]) -> Result<(), String> {
+/// Checks that all replicas of each group have the same applied index and state hash. The error describes a difference.
+pub(super) fn check_converged(replicas: &[(String, Vec<Group>)]) -> Result<(), String> {
     let mut seen: BTreeMap<GroupId, (&str, GroupStatus)> = BTreeMap::new();
     for (node, groups) in replicas {
         for group in groups {
@@ -25,8 +25,8 @@ pub(super) fn alike(replicas: &[(String, Vec<Group>)]) -> Result<(), String> {
     Ok(())
 }
 
-/// The rows themselves: the chain of hashes speaks of what was applied, this of what came of it.
-pub(super) fn same_rows(replicas: &[(String, Vec<Group>)]) -> Result<(), Violation> {
+/// Compares the rows of the replicas. The state hash covers only the applied entries, not the resulting state.
+pub(super) fn check_same_rows(replicas: &[(String, Vec<Group>)]) -> Result<(), Violation> {
     let mut seen: BTreeMap<GroupId, (&str, u64)> = BTreeMap::new();
     for (node, groups) in replicas {
         for group in groups {
@@ -40,8 +40,8 @@ pub(super) fn same_rows(replicas: &[(String, Vec<Group>)]) -> Result<(), Violati
             });
             let (other, first) = *seen.entry(group.id()).or_insert((node, rows));
             if first != rows {
-                let what = format!("the rows of group {} differ between {other} and {node}", group.id());
-                return Err(Violation::new("replicas", what));
+                let detail = format!("the rows of group {} differ between {other} and {node}", group.id());
+                return Err(Violation::new("replicas", detail));
             }
         }
     }

@@ -1,64 +1,65 @@
-//! The simulator with planted bugs: a bug that it does not notice is a hole in it.
+//! Checks that the simulator detects the planted bugs. An undetected bug shows a gap in its faults or invariants.
 #![allow(clippy::panic, reason = "a test fails by panicking")]
 
 use crate::{all_cores, pool};
-use quorate_sim::{BUGS, Pool, bug};
+use quorate_sim::{BUGS, Pool, find_bug};
 
-/// Seeds that a bug may take.
+/// Maximum number of seeds to try for each bug.
 const SEEDS: u64 = 300;
-/// Half of the bugs must be noticed within this many seeds.
+/// Half of the bugs must be detected within this many seeds.
 const MEDIAN: u64 = 50;
 
-/// The bugs of the default run. Almost every seed notices them, so that they take one or two seeds each, even after a change
-/// that makes another story of each seed.
-const SAMPLE: &[&str] = &["skip the fsync", "apply twice", "confirm before commit"];
+/// The bugs tested in the default run. Almost every seed detects them, so they need one or two seeds each, even after a
+/// code change alters the run of every seed.
+const SAMPLE: &[&str] = &["skip the fsync", "apply an entry twice", "confirm before commit"];
 
-/// Bugs that few seeds notice, each with a seed that does. This seed is tried first. After a change it may no longer notice the
-/// bug: then the search continues with the first seeds, which takes minutes, and prints the seed to put here instead.
+/// Bugs that few seeds detect, each with a seed that does. That seed is tried first. After a code change it may no
+/// longer detect the bug. The search then starts at seed 1, which takes minutes, and prints the seed to put here
+/// instead.
 const KNOWN: &[(&str, u64)] = &[
-    ("ignore the attempt of a settle", 133),
+    ("ignore the attempt number of a settlement", 133),
     ("ignore checksums", 26),
     ("write rows ahead of the log", 47),
-    ("what expired is delivered", 26),
+    ("deliver expired messages", 26),
     ("a slow leader keeps leading", 25),
     ("connect by name only", 22),
-    ("a full backlog keeps what is oldest", 18),
-    ("a full backlog takes publishes", 13),
-    ("a message id is not known again", 10),
+    ("a full backlog does not evict", 18),
+    ("a full backlog accepts publishes", 13),
+    ("a duplicate message ID is not detected", 10),
 ];
 
-/// Returns the first seed that notices the bug.
-fn seed_that_notices(bug: &'static str) -> u64 {
+/// Returns the first seed that detects the bug.
+fn seed_that_detects(bug: &'static str) -> u64 {
     let pool = Pool { bug: Some(bug), ..pool() };
     let known = KNOWN.iter().filter(move |(name, _)| *name == bug).map(|(_, seed)| *seed);
-    let mut caught = None;
+    let mut detected = None;
     pool.run(known.chain(1..=SEEDS), |report| {
         if let Some(violation) = report.violation {
-            assert!(report.bug_committed > 0 || violation.invariant == "panic", "{bug}: {violation}");
-            caught = Some((report.seed, violation));
+            assert!(report.bug_hits > 0 || violation.invariant == "panic", "{bug}: {violation}");
+            detected = Some((report.seed, violation));
         }
-        caught.is_none()
+        detected.is_none()
     });
-    let (seed, violation) = caught.unwrap_or_else(|| panic!("{bug}: not noticed in {SEEDS} seeds"));
+    let (seed, violation) = detected.unwrap_or_else(|| panic!("{bug}: not detected in {SEEDS} seeds"));
     println!("{seed:>4} {bug}: {violation}");
     seed
 }
 
 #[test]
-fn planted_bugs_that_most_seeds_reach_are_noticed() {
-    let _turn = all_cores();
+fn sample_of_planted_bugs_is_detected() {
+    let _cores = all_cores();
     for name in SAMPLE {
-        seed_that_notices(bug(name).unwrap_or_else(|| panic!("there is no planted bug {name:?}")));
+        seed_that_detects(find_bug(name).unwrap_or_else(|| panic!("there is no planted bug {name:?}")));
     }
 }
 
 #[test]
 #[ignore = "run by `cargo sim`"]
-fn every_planted_bug_is_noticed() {
-    let _turn = all_cores();
+fn every_planted_bug_is_detected() {
+    let _cores = all_cores();
     assert!(BUGS.len() >= 20);
-    assert!(KNOWN.iter().all(|(name, _)| bug(name).is_some()));
-    let mut needed: Vec<u64> = BUGS.iter().map(|bug| seed_that_notices(bug)).collect();
+    assert!(KNOWN.iter().all(|(name, _)| find_bug(name).is_some()));
+    let mut needed: Vec<u64> = BUGS.iter().map(|bug| seed_that_detects(bug)).collect();
     needed.sort_unstable();
     assert!(needed[needed.len() / 2] <= MEDIAN, "{needed:?}");
 }

@@ -1,23 +1,23 @@
-//! The same seed does the same, byte for byte, in another process too.
+//! Checks that a seed gives the same run, byte for byte, in different processes.
 
-use crate::{pool, turn};
+use crate::{one_core, pool};
 use quorate_fuzz::is_full_run;
 
 #[test]
 fn the_same_seed_gives_the_same_trace_in_two_processes() {
-    let _turn = turn();
+    let _core = one_core();
     let seeds: &[u64] = if is_full_run() { &[1, 2, 3, 40, 500, 6_000] } else { &[1] };
     for seed in seeds {
-        let (first, second) = (pool().one(*seed), pool().one(*seed));
-        assert_ne!(first.trace, 0);
-        assert_eq!(first.trace, second.trace, "seed {seed}");
-        assert_eq!(first.points, second.points, "seed {seed}");
+        let (first, second) = (pool().run_one(*seed), pool().run_one(*seed));
+        assert_ne!(first.trace_hash, 0);
+        assert_eq!(first.trace_hash, second.trace_hash, "seed {seed}");
+        assert_eq!(first.probe_hits, second.probe_hits, "seed {seed}");
     }
 }
 
 #[test]
 #[ignore = "run by `cargo sim`"]
 fn another_seed_gives_another_trace() {
-    let _turn = turn();
-    assert_ne!(pool().one(1).trace, pool().one(2).trace);
+    let _core = one_core();
+    assert_ne!(pool().run_one(1).trace_hash, pool().run_one(2).trace_hash);
 }

@@ -1,8 +1,13 @@
-//! The simulator, as `cargo test` runs it.
+//! Tests that use the simulator: random seeds, planted bugs and scripted scenarios.
+//!
+//! The *default run* (`cargo test`) uses few seeds. A *full run* (`cargo sim`) uses all of them and includes the
+//! ignored tests.
 
 mod bugs;
 mod determinism;
+mod frequent_faults;
 mod members;
+mod messaging;
 mod namespaces;
 mod placement;
 mod pressure;
@@ -10,10 +15,9 @@ mod rare_faults;
 mod regressions;
 mod restores;
 mod routing;
-mod scenarios;
+mod runner;
 mod seeds;
 mod shards;
-mod stories;
 
 use quorate_fuzz::is_full_run;
 use quorate_sim::{Pool, Report};
@@ -23,17 +27,18 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 static CORES: RwLock<()> = RwLock::new(());
 
-/// For a test that simulates on one thread: others like it run beside it. What is simulated is the thread's own.
-fn turn() -> RwLockReadGuard<'static, ()> {
+/// Lock for a test that simulates on one thread. Such tests can run in parallel, because simulation state is
+/// thread-local.
+fn one_core() -> RwLockReadGuard<'static, ()> {
     CORES.read().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// For a test that uses all cores.
+/// Exclusive lock for a test that uses all cores.
 fn all_cores() -> RwLockWriteGuard<'static, ()> {
     CORES.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Seeds for a test that runs the same story several times: 1 to `count` in a full run, only seed 1 in the default run.
+/// Seeds for a test that repeats a scenario: 1 to `count` in a full run, only seed 1 in the default run.
 fn first_seeds(count: u64) -> RangeInclusive<u64> {
     1..=if is_full_run() { count } else { 1 }
 }
@@ -42,8 +47,8 @@ fn pool() -> Pool {
     Pool::new(Path::new(env!("CARGO_BIN_EXE_sim")))
 }
 
-/// Runs seeds and expects nothing to be wrong in any of them.
-fn all_well(seeds: impl Iterator<Item = u64> + Send + 'static) -> Vec<Report> {
+/// Runs the seeds and asserts that none violates an invariant.
+fn assert_seeds_pass(seeds: impl Iterator<Item = u64> + Send + 'static) -> Vec<Report> {
     let mut reports = Vec::new();
     pool().run(seeds, |report| {
         assert!(report.violation.is_none(), "{}", report.explain(None));

@@ -1,13 +1,13 @@
-//! Nodes that are short of memory, disk or speed, told step by step.
+//! Scenarios in which nodes are short of memory or disk space, or have a slow disk.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use crate::turn;
+use crate::one_core;
 use quorate_client::{Client, ConsumerOptions, Message, PublishError, PublisherOptions, Reason, v1};
-use quorate_sim::Story;
+use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::time::Duration;
 
-/// A publish that gives up soon.
+/// Publishes one message with a short timeout.
 async fn publish(client: Client) -> Result<u64, PublishError> {
     let options = PublisherOptions { timeout: Duration::from_secs(2), ..Default::default() };
     client.publisher(options).publish("t", Message::new("x")).await.map(|receipt| receipt.offset)
@@ -18,38 +18,38 @@ fn is_refused(outcome: Result<u64, PublishError>) -> bool {
     last.reason == Reason::MemoryHigh
 }
 
-/// Of the gigabyte that a node of the simulator has, four fifths are allowed.
-const MOST: u64 = 900 << 20;
+/// Above the limit of a simulated node, which is 80% of its 1 GiB.
+const TOO_MUCH_MEMORY: u64 = 900 << 20;
 
 #[test]
-fn when_no_majority_has_memory_publishes_are_refused_and_consuming_goes_on() {
-    let _turn = turn();
-    let tale = |story: &mut Story| {
-        let prepared = story.work(async |client: Client| {
+fn memory_shortage_on_a_majority_blocks_publishes_but_not_consumers() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        let prepared = scenario.run_client(async |client: Client| {
             client.create_topic("t", v1::TopicConfig::default()).await?;
             client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await
         });
         prepared.unwrap();
-        assert_eq!(story.work(publish).unwrap(), 0);
+        assert_eq!(scenario.run_client(publish).unwrap(), 0);
         for node in [1, 2] {
-            story.use_memory(node, MOST);
+            scenario.set_memory_used(node, TOO_MUCH_MEMORY);
         }
-        story.pass(Duration::from_secs(3));
-        assert!(is_refused(story.work(publish)));
-        story.work(async |client: Client| {
+        scenario.advance(Duration::from_secs(3));
+        assert!(is_refused(scenario.run_client(publish)));
+        scenario.run_client(async |client: Client| {
             let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
             let delivery = consumer.next().await.unwrap().unwrap();
             assert_eq!(delivery.offset, 0);
             delivery.ack().await.unwrap();
             consumer.close().await;
         });
-        // What was refused was not stored.
-        story.use_memory(1, 0);
-        story.use_memory(2, 0);
-        story.pass(Duration::from_secs(3));
-        assert_eq!(story.work(publish).unwrap(), 1);
+        // The refused message was not stored, so the next one gets offset 1.
+        scenario.set_memory_used(1, 0);
+        scenario.set_memory_used(2, 0);
+        scenario.advance(Duration::from_secs(3));
+        assert_eq!(scenario.run_client(publish).unwrap(), 1);
     };
-    Story::tell(1, |_| {}, tale);
+    Scenario::run(1, |_| {}, script);
 }
 
 const DISK_FREE_MIN: u64 = 32 << 20;
@@ -57,56 +57,58 @@ const DISK_FREE_MIN: u64 = 32 << 20;
 /// The only shard of the namespace `default`.
 const SHARD: GroupId = GroupId::new(1);
 
-/// The leader alone is short of something: another node leads soon, takes publishes quickly, and goes on leading when the first has
-/// recovered.
-fn leader_is_relieved(burden: impl Fn(&Story, u64, bool) + Send + 'static) {
-    let tale = move |story: &mut Story| {
-        story
-            .work(async |client: Client| client.create_topic("t", v1::TopicConfig::default()).await)
+/// Gives only the leader a shortage. Checks that another node soon takes over, confirms publishes quickly, and stays
+/// leader after the first one has recovered.
+fn assert_leader_hands_over(set_shortage: impl Fn(&Scenario, u64, bool) + Send + 'static) {
+    let script = move |scenario: &mut Scenario| {
+        scenario
+            .run_client(async |client: Client| client.create_topic("t", v1::TopicConfig::default()).await)
             .unwrap();
-        story.wait(|story| story.leader(SHARD).is_some());
-        let first = story.leader(SHARD).unwrap();
-        burden(story, first, true);
-        // A slow disk is noticed by what is written.
+        scenario.wait_until(|scenario| scenario.leader(SHARD).is_some());
+        let first = scenario.leader(SHARD).unwrap();
+        set_shortage(scenario, first, true);
+        // A slow disk is detected only when the node writes to it.
         let mut publishes = 0;
-        while story.leader(SHARD).is_none_or(|leader| leader == first) {
+        while scenario.leader(SHARD).is_none_or(|leader| leader == first) {
             assert!(publishes < 30, "node {first} keeps leading");
-            drop(story.work(publish));
-            story.pass(Duration::from_millis(300));
+            drop(scenario.run_client(publish));
+            scenario.advance(Duration::from_millis(300));
             publishes += 1;
         }
-        let second = story.leader(SHARD).unwrap();
-        story.pass(Duration::from_secs(2));
-        let begun = story.now();
+        let second = scenario.leader(SHARD).unwrap();
+        scenario.advance(Duration::from_secs(2));
+        let started = scenario.now();
         let others: Vec<u64> = (1..=3).filter(|node| *node != first).collect();
-        let through = story.begin(Some(others[0]), publish);
-        story.finish(&through).unwrap();
-        assert!(story.now() - begun < Duration::from_secs(1), "{:?}", story.now() - begun);
-        burden(story, first, false);
-        story.pass(Duration::from_secs(5));
-        assert_eq!(story.leader(SHARD), Some(second), "leadership stays where it is");
+        let publishing = scenario.spawn(Some(others[0]), publish);
+        scenario.finish(&publishing).unwrap();
+        assert!(scenario.now() - started < Duration::from_secs(1), "{:?}", scenario.now() - started);
+        set_shortage(scenario, first, false);
+        scenario.advance(Duration::from_secs(5));
+        assert_eq!(scenario.leader(SHARD), Some(second), "leadership must not move back");
     };
-    Story::tell(1, |config| config.disk_free_bytes_min = DISK_FREE_MIN, tale);
+    Scenario::run(1, |config| config.disk_free_bytes_min = DISK_FREE_MIN, script);
 }
 
 #[test]
-fn a_leader_that_alone_has_no_memory_hands_over() {
-    let _turn = turn();
-    leader_is_relieved(|story, node, on| story.use_memory(node, if on { MOST } else { 0 }));
-}
-
-#[test]
-fn a_leader_that_alone_has_no_disk_left_hands_over() {
-    let _turn = turn();
-    leader_is_relieved(|story, node, on| {
-        story.leave_room(node, if on { DISK_FREE_MIN / 2 } else { 1 << 30 })
+fn leader_short_of_memory_hands_over() {
+    let _core = one_core();
+    assert_leader_hands_over(|scenario, node, on| {
+        scenario.set_memory_used(node, if on { TOO_MUCH_MEMORY } else { 0 })
     });
 }
 
 #[test]
-fn a_leader_whose_disk_alone_is_slow_hands_over() {
-    let _turn = turn();
-    leader_is_relieved(|story, node, on| {
-        story.slow_disk(node, if on { Duration::from_secs(3) } else { Duration::ZERO });
+fn leader_short_of_disk_space_hands_over() {
+    let _core = one_core();
+    assert_leader_hands_over(|scenario, node, on| {
+        scenario.set_disk_free(node, if on { DISK_FREE_MIN / 2 } else { 1 << 30 })
+    });
+}
+
+#[test]
+fn leader_with_a_slow_disk_hands_over() {
+    let _core = one_core();
+    assert_leader_hands_over(|scenario, node, on| {
+        scenario.set_disk_latency(node, if on { Duration::from_secs(3) } else { Duration::ZERO });
     });
 }

@@ -1,72 +1,72 @@
-//! Seeds that found a bug. A change of the code or of the plan makes another story of them; they are kept because each was
-//! a story that nobody had thought of.
+//! Seeds that once found a bug.
+//!
+//! A change to the code or to the plan alters the run of a seed, so a seed may no longer reproduce its bug. The list is
+//! kept because each entry describes a case that no hand-written test had covered.
 
-use crate::{all_cores, all_well};
+use crate::{all_cores, assert_seeds_pass};
 
-/// Seed, and what it found.
+/// Each seed with the bug that it found.
 const SEEDS: &[(u64, &str)] = &[
     (4, "a node with a damaged identity file did not start"),
-    (
-        15,
-        "damage of the log that was found while reading did not make the next start set the directory aside",
-    ),
-    (3, "after a failed sync, a restarted node trusted bytes that were in the page cache only"),
-    (55, "replication to a follower stopped for ever when the log was purged under its stream"),
-    (213, "a change of voters that a leader left half-done was ended by nobody"),
-    (30, "a node was ready while its former life still counted in the majority"),
-    (834, "a message was said not to be sent, and was sent later"),
-    (116, "what may have been stored in a lost session was sent again in the next one"),
+    (15, "log damage found by a read did not make the next start quarantine the data directory"),
+    (3, "after a failed fsync, a restarted node trusted bytes that were only in the page cache"),
+    (55, "replication to a follower stopped forever when the log was purged under its stream"),
+    (213, "a membership change that a leader left half done was never completed"),
+    (30, "a node was ready while its previous incarnation still counted towards the majority"),
+    (834, "a message was reported as not sent, but was sent later"),
+    (116, "a message that may have been stored in a lost session was resent in the next session"),
     (463, "a node whose newest snapshot file was damaged did not start on a purged log"),
-    (75, "a set-aside that was cut short gave an old log to a new incarnation"),
+    (75, "an interrupted quarantine left an old log to a new incarnation"),
     (
         560,
-        "a leader whose successor had died led nobody and stood in the way; leaders with clocks that all differ took turns",
+        "a leader whose transfer target had died blocked the group; with all clocks different, leaders kept changing",
     ),
-    (998, "a node was ready while voters were changing, and a change left half-done was not seen"),
-    (1795, "a node was ready while a change of voters was in its log and not applied yet"),
+    (998, "a node was ready during a membership change, and a half-done change went unnoticed"),
+    (1795, "a node was ready while a membership change was in its log but not yet applied"),
     (
         8542,
-        "a leader that stepped down voted for the successor that had not come, whatever its log: it led without what was confirmed",
+        "a leader that stepped down voted for its transfer target without comparing logs, so confirmed entries were lost",
     ),
-    (321, "a purge that a cut-off node had taken was done late, after the client had repeated it elsewhere"),
-    (430, "the same, by another way"),
-    (6444, "a process that died of a failed sync before it could say so left a log that was trusted"),
+    (321, "a purge accepted by a cut-off node was applied late, after the client had retried elsewhere"),
+    (430, "the same late purge as in seed 321, by another path"),
+    (6444, "a process that died after a failed fsync, before recording it, left a log that was trusted"),
     (
         3247,
-        "replication to a follower stopped for ever: a stream that had ended took what was meant for the next one",
+        "replication to a follower stopped forever: a finished stream consumed data meant for the next one",
     ),
-    (1571, "a snapshot's install cut the log that held one of its blocks, and the node stopped"),
+    (1571, "installing a snapshot truncated the log that held one of its blocks, and the node stopped"),
     (
         7727,
-        "a node whose clock had jumped before it was elected led by that clock, and leases ended hours early",
+        "a node whose clock had jumped before its election used that clock as leader, so leases expired hours early",
     ),
     (
         1215,
         "a follower installed a snapshot of entries that were in its log, and openraft's progress went backwards",
     ),
-    (298, "a follower said that less was committed than it had applied"),
+    (298, "a follower reported a commit index below its applied index"),
     (
         91,
-        "time stood still in a group whose former leader's clock had been ahead: nothing that was delayed came back",
+        "a group's time stood still after a leader with a fast clock, so delayed messages were never delivered",
     ),
     (
         280,
-        "an opening of a producer that was answered was done once more after others, and took the producer back",
+        "an answered request to open a producer was applied again after later ones, and took the producer back",
     ),
     (
         2302,
-        "a consumer that had lost its node handed out what had come before, when others had got what follows it",
+        "a consumer that had lost its node returned buffered messages after other consumers had received later ones",
     ),
     (
         2737,
-        "a node ended: a snapshot that was installed slowly took blocks with it that had come for the next one",
+        "a node failed because a slow snapshot install removed blocks that had been received for the next snapshot",
     ),
+    (135, "the checker did not know that a crash can undo a truncation of the log"),
 ];
 
 #[test]
 #[ignore = "run by `cargo sim`"]
-fn seeds_that_found_a_bug_find_it_no_more() {
-    let _turn = all_cores();
-    let reports = all_well(SEEDS.iter().map(|(seed, _)| *seed));
+fn regression_seeds_pass() {
+    let _cores = all_cores();
+    let reports = assert_seeds_pass(SEEDS.iter().map(|(seed, _)| *seed));
     assert_eq!(reports.len(), SEEDS.len());
 }

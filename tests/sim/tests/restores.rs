@@ -1,27 +1,27 @@
-//! Namespaces that are restored while nodes die.
+//! Scenarios in which the restore of a namespace is interrupted.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-use crate::turn;
+use crate::one_core;
 use quorate_client::{
-    BackupReader, BackupWriter, CallError, Client, ConsumerOptions, CopySource, Message, PublisherOptions,
+    BackupReader, BackupSource, BackupWriter, CallError, Client, ConsumerOptions, Message, PublisherOptions,
     RestoreError, v1,
 };
-use quorate_sim::{Doing, Story};
+use quorate_sim::{ClientTask, Scenario};
 use quorate_types::{GroupId, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Messages so large that none shares a part of the copy with another.
+/// Number of messages. Each is so large that it fills a part of the backup on its own.
 const MESSAGES: u8 = 4;
 const PAYLOAD: usize = 900 << 10;
 
-fn patient(config: &mut quorate_node::Config) {
+fn long_operation_timeout(config: &mut quorate_node::Config) {
     config.operation_timeout = Duration::from_secs(10);
 }
 
-/// A copy of a namespace that has a subscription with messages.
+/// Creates a namespace with a subscription and messages, and returns its backup.
 async fn prepare(client: Client) -> Vec<u8> {
     client.create_namespace("shop", 1).await.unwrap();
     let shop = client.namespace("shop");
@@ -32,7 +32,7 @@ async fn prepare(client: Client) -> Vec<u8> {
         publisher.publish("t", Message::new(vec![n; PAYLOAD])).await.unwrap();
     }
     let mut backup = BackupWriter::begin(Vec::new(), "here", 0).await.unwrap();
-    client.back_up("shop", CopySource::Majority, &mut backup, |_| ()).await.unwrap();
+    client.back_up("shop", BackupSource::Majority, &mut backup, |_| ()).await.unwrap();
     backup.end().await.unwrap().1
 }
 
@@ -42,24 +42,27 @@ async fn restore(client: Client, backup: Vec<u8>) -> Result<usize, RestoreError>
     client.restore(&mut reader, &names, |_| ()).await.map(|restored| restored.len())
 }
 
-type Restoring = Doing<Option<Result<usize, RestoreError>>>;
+type Restoring = ClientTask<Option<Result<usize, RestoreError>>>;
 
-/// Restores unless that is stopped, and goes on when the shard has begun to fill: its group, and who leads it.
-fn begin(story: &mut Story, backup: Vec<u8>, stop: &Rc<Notify>) -> (Restoring, GroupId, u64) {
-    let before: BTreeSet<GroupId> = story.groups(1).into_iter().collect();
+/// Starts a restore that `stop` can cancel, and waits until the new shard is being restored on all nodes. Returns the
+/// task, the shard's group and its leader.
+fn start_restore(scenario: &mut Scenario, backup: Vec<u8>, stop: &Rc<Notify>) -> (Restoring, GroupId, u64) {
+    let before: BTreeSet<GroupId> = scenario.groups(1).into_iter().collect();
     let stop = Rc::clone(stop);
-    let restoring = story.begin(None, async move |client| {
+    let restoring = scenario.spawn(None, async move |client| {
         tokio::select! {
             biased;
             () = stop.notified() => None,
             restored = restore(client, backup) => Some(restored),
         }
     });
-    let group = |story: &Story| story.groups(1).into_iter().find(|group| !before.contains(group));
-    story.wait(|story| group(story).is_some_and(|group| (1..=3).all(|node| story.is_filling(node, group))));
-    let group = group(story).unwrap();
-    story.wait(|story| story.leader(group).is_some());
-    let leader = story.leader(group).unwrap();
+    let group = |scenario: &Scenario| scenario.groups(1).into_iter().find(|group| !before.contains(group));
+    scenario.wait_until(|scenario| {
+        group(scenario).is_some_and(|group| (1..=3).all(|node| scenario.is_restoring(node, group)))
+    });
+    let group = group(scenario).unwrap();
+    scenario.wait_until(|scenario| scenario.leader(group).is_some());
+    let leader = scenario.leader(group).unwrap();
     (restoring, group, leader)
 }
 
@@ -76,44 +79,44 @@ async fn consume(client: Client) -> Vec<u8> {
 }
 
 #[test]
-fn a_restore_goes_on_when_the_leader_of_its_shard_is_killed() {
-    let _turn = turn();
-    Story::tell(1, patient, |story| {
-        let backup = story.work(prepare);
-        let (restoring, group, leader) = begin(story, backup, &Rc::default());
-        story.kill(leader);
-        assert_eq!(story.finish(&restoring).unwrap().unwrap(), 1);
-        story.start(leader);
-        story.wait(|story| story.is_ready(leader));
-        story.wait(|story| (1..=3).all(|node| !story.is_filling(node, group)));
-        assert_eq!(story.work(consume), (0..MESSAGES).collect::<Vec<_>>());
+fn restore_survives_the_death_of_the_shard_leader() {
+    let _core = one_core();
+    Scenario::run(1, long_operation_timeout, |scenario| {
+        let backup = scenario.run_client(prepare);
+        let (restoring, group, leader) = start_restore(scenario, backup, &Rc::default());
+        scenario.kill(leader);
+        assert_eq!(scenario.finish(&restoring).unwrap().unwrap(), 1);
+        scenario.start(leader);
+        scenario.wait_until(|scenario| scenario.is_ready(leader));
+        scenario.wait_until(|scenario| (1..=3).all(|node| !scenario.is_restoring(node, group)));
+        assert_eq!(scenario.run_client(consume), (0..MESSAGES).collect::<Vec<_>>());
     });
 }
 
 #[test]
-fn a_restore_that_breaks_off_is_never_seen_and_is_repeated_after_a_delete() {
-    let _turn = turn();
-    Story::tell(1, patient, |story| {
-        let backup = story.work(prepare);
-        // Cut short behind the payloads: all of it was there, but nobody knows that.
-        let cut = backup[..backup.len() - 1].to_vec();
-        let broken = story.work(async move |client| restore(client, cut).await);
+fn interrupted_restore_is_unusable_and_can_be_retried_after_a_delete() {
+    let _core = one_core();
+    Scenario::run(1, long_operation_timeout, |scenario| {
+        let backup = scenario.run_client(prepare);
+        // Truncate the backup after the payloads: all data is present, but the reader cannot verify that.
+        let truncated = backup[..backup.len() - 1].to_vec();
+        let broken = scenario.run_client(async move |client| restore(client, truncated).await);
         assert!(matches!(broken, Err(RestoreError::Format(_))), "{broken:?}");
-        let names = story.work(async |client| client.namespaces().await.unwrap());
+        let names = scenario.run_client(async |client| client.namespaces().await.unwrap());
         assert!(names.iter().all(|n| n.name != "copy"));
-        // Whoever restores is gone in the middle, as if killed.
+        // The restoring client stops halfway, as if it were killed.
         let stop = Rc::new(Notify::new());
-        let (restoring, _, _) = begin(story, backup.clone(), &stop);
+        let (restoring, _, _) = start_restore(scenario, backup.clone(), &stop);
         stop.notify_one();
-        assert!(story.finish(&restoring).is_none(), "it was done already");
+        assert!(scenario.finish(&restoring).is_none(), "the restore finished before it was stopped");
         let refused = |result: Result<(), CallError>| result.unwrap_err().refusal().reason;
-        let told = story.work(async move |client| {
+        let reason = scenario.run_client(async move |client| {
             let copy = client.namespace("copy");
             refused(copy.create_topic("mine", v1::TopicConfig::default()).await)
         });
-        assert_eq!(told, Reason::NamespaceRestoring);
-        story.work(async |client| client.delete_namespace("copy").await.unwrap());
-        assert_eq!(story.work(async move |client| restore(client, backup).await).unwrap(), 1);
-        assert_eq!(story.work(consume), (0..MESSAGES).collect::<Vec<_>>());
+        assert_eq!(reason, Reason::NamespaceRestoring);
+        scenario.run_client(async |client| client.delete_namespace("copy").await.unwrap());
+        assert_eq!(scenario.run_client(async move |client| restore(client, backup).await).unwrap(), 1);
+        assert_eq!(scenario.run_client(consume), (0..MESSAGES).collect::<Vec<_>>());
     });
 }

@@ -1,12 +1,12 @@
-//! Messages that topics pass on, and subscriptions that ask for headers, when a leader dies and when none does.
+//! Scenarios for forwarding between topics, header bindings and mandatory publishes, with and without a leader failure.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::turn;
+use crate::one_core;
 use quorate_client::{
     CallError, Client, ConsumeError, ConsumerOptions, Headers, Message, PublishError, PublisherOptions,
     Reason, Start, v1,
 };
-use quorate_sim::Story;
+use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +36,7 @@ async fn publish(client: Client, topic: &'static str, count: u64) -> Result<(), 
 /// offset at which a forwarded message was published.
 ///
 /// A message may arrive again, or for the first time, as a later attempt: its consumer's node may have died before it was sent.
-async fn numbers(
+async fn consume_numbers(
     client: Client,
     subscription: &'static str,
     count: usize,
@@ -61,11 +61,11 @@ async fn numbers(
 }
 
 #[test]
-fn a_subscription_that_asks_for_headers_gets_them_once_and_in_order_when_the_leader_dies() {
-    let _turn = turn();
-    let tale = |story: &mut Story| {
-        story
-            .work(async |client: Client| {
+fn header_binding_delivers_once_and_in_order_across_failover() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario
+            .run_client(async |client: Client| {
                 client.create_topic("t", v1::TopicConfig::default()).await?;
                 client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await?;
                 let wanted = Headers::all([("mark", "x")]);
@@ -73,37 +73,42 @@ fn a_subscription_that_asks_for_headers_gets_them_once_and_in_order_when_the_lea
                 client.bind("t", "s", "third").await
             })
             .unwrap();
-        let publishing = story.begin(None, |client| publish(client, "t", ALL));
+        let publishing = scenario.spawn(None, |client| publish(client, "t", ALL));
         let wanted: Vec<(u64, Option<u64>)> =
             (0..ALL).filter(|n| n.is_multiple_of(2) || n.is_multiple_of(3)).map(|n| (n, None)).collect();
         let count = wanted.len();
-        let consuming = story.begin(None, move |client| numbers(client, "s", count));
-        let behind = |story: &Story, node: u64| story.has_scan(node, GroupId::new(1)).unwrap_or_default();
-        // In the moment in which something is stored that nobody has looked at.
-        story.wait(|story| story.leader(GroupId::new(1)).is_some_and(|node| behind(story, node)));
-        story.pass(Duration::from_millis(100));
-        story.wait(|story| story.leader(GroupId::new(1)).is_some_and(|node| behind(story, node)));
-        let leader = story.leader(GroupId::new(1)).unwrap();
-        story.kill(leader);
-        assert_eq!(story.finish(&consuming).unwrap(), wanted);
-        story.finish(&publishing).unwrap();
+        let consuming = scenario.spawn(None, move |client| consume_numbers(client, "s", count));
+        let behind =
+            |scenario: &Scenario, node: u64| scenario.has_scan(node, GroupId::new(1)).unwrap_or_default();
+        // Kill the leader while it has stored messages that it has not scanned for headers yet.
+        scenario.wait_until(|scenario| {
+            scenario.leader(GroupId::new(1)).is_some_and(|node| behind(scenario, node))
+        });
+        scenario.advance(Duration::from_millis(100));
+        scenario.wait_until(|scenario| {
+            scenario.leader(GroupId::new(1)).is_some_and(|node| behind(scenario, node))
+        });
+        let leader = scenario.leader(GroupId::new(1)).unwrap();
+        scenario.kill(leader);
+        assert_eq!(scenario.finish(&consuming).unwrap(), wanted);
+        scenario.finish(&publishing).unwrap();
     };
-    Story::tell(1, |_| {}, tale);
+    Scenario::run(1, |_| {}, script);
 }
 
 #[test]
-fn what_topics_pass_on_comes_once_and_in_order_when_the_leader_dies() {
-    let _turn = turn();
-    let tale = |story: &mut Story| {
-        story
-            .work(async |client: Client| {
+fn forwarded_messages_arrive_once_and_in_order_across_failover() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario
+            .run_client(async |client: Client| {
                 for topic in ["rest", "bottom", "t"] {
                     client.create_topic(topic, v1::TopicConfig::default()).await?;
                 }
                 let between =
                     v1::TopicConfig { alternate_topic: "rest".to_owned(), ..v1::TopicConfig::default() };
                 client.create_topic("between", between).await?;
-                // Each third message comes to the bottom on two ways.
+                // Every third message reaches `bottom` by two paths.
                 for (from, to, filter) in
                     [("t", "between", "#"), ("t", "bottom", "third"), ("between", "bottom", "third")]
                 {
@@ -112,7 +117,7 @@ fn what_topics_pass_on_comes_once_and_in_order_when_the_leader_dies() {
                 let refused = client.bind_topic("bottom", "t", "#").await;
                 let refused =
                     matches!(refused, Err(CallError::Refused(r)) if r.reason == Reason::BindingLoop);
-                assert!(refused, "a loop");
+                assert!(refused, "a binding loop must be refused");
                 for (name, topic) in [("b", "bottom"), ("r", "rest")] {
                     let config = v1::SubscriptionConfig::default();
                     client.create_subscription(name, config, &[(topic, "#")]).await?;
@@ -120,72 +125,72 @@ fn what_topics_pass_on_comes_once_and_in_order_when_the_leader_dies() {
                 Ok::<_, CallError>(())
             })
             .unwrap();
-        let publishing = story.begin(None, |client| publish(client, "t", ALL));
-        story.pass(Duration::from_millis(150));
-        let leader = story.leader(GroupId::new(1)).unwrap();
-        story.kill(leader);
+        let publishing = scenario.spawn(None, |client| publish(client, "t", ALL));
+        scenario.advance(Duration::from_millis(150));
+        let leader = scenario.leader(GroupId::new(1)).unwrap();
+        scenario.kill(leader);
         let (thirds, others): (Vec<u64>, Vec<u64>) = (0..ALL).partition(|n| n.is_multiple_of(3));
         for (name, numbered) in [("b", thirds), ("r", others)] {
             let count = numbered.len();
-            let got = story.work(move |client| numbers(client, name, count)).unwrap();
+            let got = scenario.run_client(move |client| consume_numbers(client, name, count)).unwrap();
             // Nothing else was published to the first topic, so the offset there is the number.
             assert_eq!(got, numbered.into_iter().map(|n| (n, Some(n))).collect::<Vec<_>>(), "{name}");
         }
-        story.finish(&publishing).unwrap();
+        scenario.finish(&publishing).unwrap();
     };
-    Story::tell(2, |_| {}, tale);
+    Scenario::run(2, |_| {}, script);
 }
 
-/// How long messages take, one after the other, from the call to the consumer.
-async fn round_trips(client: Client, subscription: &'static str, count: u32) -> Duration {
+/// Returns the mean time from publish to delivery, for messages sent one at a time.
+async fn mean_latency(client: Client, subscription: &'static str, count: u32) -> Duration {
     let mut consumer = client.consume(subscription, ConsumerOptions::default()).await.unwrap();
     let publisher = client.publisher(PublisherOptions::default());
-    let mut took = Duration::ZERO;
+    let mut total = Duration::ZERO;
     for _ in 0..count {
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         drop(publisher.send("t", message(0)).await.unwrap());
         drop(consumer.next().await.unwrap().unwrap().ack());
-        took += begun.elapsed();
-        // Whatever would look only now and then is asleep.
+        total += started.elapsed();
+        // Pause, so that any task that only polls periodically is asleep when the next message arrives.
         tokio::time::sleep(Duration::from_millis(7)).await;
     }
     consumer.close().await;
-    took / count
+    total / count
 }
 
 #[test]
-fn a_message_that_is_looked_at_for_its_headers_comes_one_entry_later_and_not_after_a_pause() {
-    let _turn = turn();
-    let tale = |story: &mut Story| {
-        story
-            .work(async |client: Client| {
+fn header_binding_adds_only_one_log_entry_of_latency() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario
+            .run_client(async |client: Client| {
                 client.create_topic("t", v1::TopicConfig::default()).await?;
                 client.create_subscription("plain", v1::SubscriptionConfig::default(), &[("t", "#")]).await
             })
             .unwrap();
-        let plain = story.work(|client| round_trips(client, "plain", 30));
-        // Only now: it must not find there already what it is to wait for.
-        story
-            .work(async |client: Client| {
+        let plain = scenario.run_client(|client| mean_latency(client, "plain", 30));
+        // Create this subscription only now, so that it has no backlog from the first measurement.
+        scenario
+            .run_client(async |client: Client| {
                 client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await?;
                 let wanted = Headers::any([("mark", "x"), ("other", "y")]);
                 client.bind_headers("t", "s", ("#", &wanted), Start::Latest).await
             })
             .unwrap();
-        let looked_at = story.work(|client| round_trips(client, "s", 30));
-        assert!(looked_at > plain, "{plain:?}, {looked_at:?}");
-        assert!(looked_at < 2 * plain + Duration::from_millis(10), "{plain:?}, {looked_at:?}");
-        println!("plain {plain:?}, by headers {looked_at:?}");
+        let by_headers = scenario.run_client(|client| mean_latency(client, "s", 30));
+        assert!(by_headers > plain, "{plain:?}, {by_headers:?}");
+        assert!(by_headers < 2 * plain + Duration::from_millis(10), "{plain:?}, {by_headers:?}");
+        println!("plain {plain:?}, by headers {by_headers:?}");
     };
-    Story::tell(3, |_| {}, tale);
+    Scenario::run(3, |_| {}, script);
 }
 
 #[test]
-fn a_mandatory_message_for_nobody_is_refused_by_itself_and_a_commit_as_a_whole() {
-    let _turn = turn();
-    let tale = |story: &mut Story| {
-        story
-            .work(async |client: Client| {
+fn unroutable_mandatory_message_is_refused_alone_but_fails_its_whole_commit() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario
+            .run_client(async |client: Client| {
                 client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
                 let config = v1::SubscriptionConfig::default();
                 client.create_subscription("s", config, &[("t", "third")]).await.unwrap();
@@ -212,5 +217,5 @@ fn a_mandatory_message_for_nobody_is_refused_by_itself_and_a_commit_as_a_whole()
             })
             .unwrap();
     };
-    Story::tell(4, |_| {}, tale);
+    Scenario::run(4, |_| {}, script);
 }

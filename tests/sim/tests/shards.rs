@@ -1,9 +1,9 @@
-//! Namespaces with several shards, told step by step.
+//! Scenarios with several shards: leader balancing, and per-key order across a failover.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::turn;
+use crate::one_core;
 use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, v1};
-use quorate_sim::Story;
+use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 const KEYS: u64 = 9;
 const PER_KEY: u64 = 60;
 
-/// A spread topic and a subscription whose consumers share the keys. Returns the groups of the shards.
+/// Creates a topic that is spread by key and a key-shared subscription. Returns the groups of the shards.
 async fn prepare(client: Client) -> Vec<GroupId> {
     let client = client.namespace("many");
     let namespace = client.create_namespace("many", 3).await.unwrap();
@@ -22,7 +22,7 @@ async fn prepare(client: Client) -> Vec<GroupId> {
     namespace.groups.into_iter().map(GroupId::new).collect()
 }
 
-/// Of each key what was published, in its order.
+/// Publishes the numbers `0..PER_KEY` in order for each key.
 async fn publish(client: Client) {
     let publisher = client.namespace("many").publisher(PublisherOptions::default());
     for number in 0..PER_KEY {
@@ -35,72 +35,74 @@ async fn publish(client: Client) {
     publisher.flush().await;
 }
 
-/// Acks what comes until all has come: of each key the numbers, as they came first.
+/// Acks messages until all have arrived. Returns the numbers of each key in order of first delivery.
 async fn consume(client: Client) -> BTreeMap<Vec<u8>, Vec<u64>> {
     let mut consumer = client.namespace("many").consume("s", ConsumerOptions::default()).await.unwrap();
-    let mut came: BTreeMap<Vec<u8>, Vec<u64>> = BTreeMap::new();
+    let mut received: BTreeMap<Vec<u8>, Vec<u64>> = BTreeMap::new();
     let mut seen = BTreeSet::new();
     while (seen.len() as u64) < KEYS * PER_KEY {
         let delivery = consumer.next().await.unwrap().unwrap();
         let number = u64::from_le_bytes(delivery.message.payload[..].try_into().unwrap());
         let key = delivery.message.key.to_vec();
         if seen.insert((key.clone(), number)) {
-            came.entry(key).or_default().push(number);
+            received.entry(key).or_default().push(number);
         }
         drop(delivery.ack());
     }
     consumer.close().await;
-    came
+    received
 }
 
-fn leaders(story: &Story, groups: &[GroupId]) -> BTreeSet<u64> {
-    groups.iter().filter_map(|group| story.leader(*group)).collect()
+fn leaders(scenario: &Scenario, groups: &[GroupId]) -> BTreeSet<u64> {
+    groups.iter().filter_map(|group| scenario.leader(*group)).collect()
 }
 
 #[test]
-fn shards_are_led_by_different_nodes_and_one_that_dies_costs_neither_a_message_nor_the_order_of_a_key() {
-    let _turn = turn();
-    let tale = |story: &mut Story| {
-        let groups = story.work(prepare);
-        story.wait(|story| leaders(story, &groups).len() == 3);
-        let consuming = story.begin(None, consume);
-        let publishing = story.begin(None, publish);
-        story.pass(Duration::from_millis(400));
-        let victim = story.leader(groups[1]).unwrap();
-        story.kill(victim);
-        story.finish(&publishing);
-        story.start(victim);
-        let came = story.finish(&consuming);
-        assert_eq!(came.len() as u64, KEYS);
-        for (key, numbers) in came {
+fn shard_leaders_are_balanced_and_failover_keeps_messages_in_key_order() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        let groups = scenario.run_client(prepare);
+        scenario.wait_until(|scenario| leaders(scenario, &groups).len() == 3);
+        let consuming = scenario.spawn(None, consume);
+        let publishing = scenario.spawn(None, publish);
+        scenario.advance(Duration::from_millis(400));
+        let victim = scenario.leader(groups[1]).unwrap();
+        scenario.kill(victim);
+        scenario.finish(&publishing);
+        scenario.start(victim);
+        let received = scenario.finish(&consuming);
+        assert_eq!(received.len() as u64, KEYS);
+        for (key, numbers) in received {
             assert_eq!(numbers, (0..PER_KEY).collect::<Vec<u64>>(), "key {key:?}");
         }
-        // Its shard prefers the node that died, which has come back.
-        story.wait(|story| leaders(story, &groups).len() == 3);
+        // The restarted node is the preferred leader of its shard, so it leads that shard again.
+        scenario.wait_until(|scenario| leaders(scenario, &groups).len() == 3);
     };
-    Story::tell(7, |_| {}, tale);
+    Scenario::run(7, |_| {}, script);
 }
 
 #[test]
-fn leaders_of_namespaces_with_one_shard_are_spread_and_spread_again_when_a_node_comes_back() {
-    let _turn = turn();
-    let tale = |story: &mut Story| {
-        let groups = story.work(async |client: Client| {
+fn leaders_of_single_shard_namespaces_are_rebalanced_after_a_restart() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        let groups = scenario.run_client(async |client: Client| {
             let mut groups = Vec::new();
             for name in ["one", "two", "three"] {
-                let made = client.create_namespace(name, 1).await.unwrap();
-                groups.extend(made.groups.into_iter().map(GroupId::new));
+                let created = client.create_namespace(name, 1).await.unwrap();
+                groups.extend(created.groups.into_iter().map(GroupId::new));
             }
             groups
         });
-        story.wait(|story| leaders(story, &groups).len() == 3);
-        let led = groups.iter().map(|group| story.leader(*group)).collect::<Vec<_>>();
+        scenario.wait_until(|scenario| leaders(scenario, &groups).len() == 3);
+        let led = groups.iter().map(|group| scenario.leader(*group)).collect::<Vec<_>>();
         let victim = led[1].unwrap();
-        story.kill(victim);
-        story.wait(|story| leaders(story, &groups).len() == 2 && !leaders(story, &groups).contains(&victim));
-        story.start(victim);
-        story.wait(|story| leaders(story, &groups).len() == 3);
-        assert_eq!(groups.iter().map(|group| story.leader(*group)).collect::<Vec<_>>(), led);
+        scenario.kill(victim);
+        scenario.wait_until(|scenario| {
+            leaders(scenario, &groups).len() == 2 && !leaders(scenario, &groups).contains(&victim)
+        });
+        scenario.start(victim);
+        scenario.wait_until(|scenario| leaders(scenario, &groups).len() == 3);
+        assert_eq!(groups.iter().map(|group| scenario.leader(*group)).collect::<Vec<_>>(), led);
     };
-    Story::tell(8, |_| {}, tale);
+    Scenario::run(8, |_| {}, script);
 }

@@ -1,4 +1,7 @@
-//! The administrator: creates the topics and subscriptions that last, late ones among them, and others that come and go.
+//! The administrator client.
+//!
+//! On the first host it creates the permanent topics and subscriptions, some of them while the run is under way. On the
+//! second host it purges subscriptions, and creates and deletes short-lived topics and subscriptions.
 
 use super::{Phase, Shared, now, routes};
 use crate::rng::Rng;
@@ -7,14 +10,14 @@ use quorate_client::{CallError, Client, Start};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Everything is kept for readers: the limits are far above what a run publishes.
+/// Far more than a run publishes, so topics retain every message for the readers.
 const RETENTION_BYTES: u64 = 1 << 40;
-/// A year: no run and no jump of a clock is as long.
+/// One year: longer than any run or clock jump.
 const MESSAGE_ID_WINDOW_MS: u64 = 365 * 24 * 3_600_000;
 const FILTERS: [&str; 4] = ["#", "a.#", "*.a", "b.*.d"];
-/// Takes what other subscriptions give up. It keeps everything, too: where each message went is looked up at the end.
-const DEAD_LETTERS: &str = "d0";
-/// What the cluster takes when nothing is said.
+/// The dead-letter topic. It also retains every message, because the oracle inspects it at the end of the run.
+const DEAD_LETTER_TOPIC: &str = "d0";
+/// The cluster's default lease timeout.
 pub(super) const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 60);
 const KINDS: [SubscriptionKind; 6] = [
     SubscriptionKind::Unspecified,
@@ -24,143 +27,157 @@ const KINDS: [SubscriptionKind; 6] = [
     SubscriptionKind::Failover,
     SubscriptionKind::Failover,
 ];
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) async fn live(shared: Rc<Shared>, host: u64) {
+pub(super) async fn run(shared: Rc<Shared>, host: u64) {
     let mut rng = shared.rng("admin");
     let Some(client) = shared.client(&mut rng, None) else { return };
     if host == 0 {
         set_up(&shared, &client, &mut rng).await;
-        add_late(&shared, &client, &mut rng).await;
+        add_late_subscriptions(&shared, &client, &mut rng).await;
     } else {
-        disturb(&shared, &client, &mut rng).await;
+        purge_and_churn(&shared, &client, &mut rng).await;
     }
 }
 
-/// The first host's administrator may die with it and begins again where it was.
+/// Creates the initial topics and subscriptions. If the host crashes, the next call continues where this one stopped.
 async fn set_up(shared: &Shared, client: &Client, rng: &mut Rng) {
-    while (shared.topics.borrow().len() as u64) < shared.load.topics {
+    while (shared.topics.borrow().len() as u64) < shared.workload.topics {
         let name = format!("t{}", shared.topics.borrow().len());
-        until_done(async || client.create_topic(&name, config()).await).await;
-        // Before anything is published to it.
+        retry_until_ok(async || client.create_topic(&name, topic_config()).await).await;
+        // Bind the first topic before publishers learn about it.
         let first = shared.topics.borrow().is_empty();
-        if first && shared.load.onward {
-            routes::pass_on(shared, client, &name).await;
+        if first && shared.workload.forwarding {
+            routes::set_up_forwarding(shared, client, &name).await;
         }
-        if first && shared.load.headers {
-            routes::ask_for_headers(shared, client, &name).await;
+        if first && shared.workload.headers {
+            routes::set_up_header_binding(shared, client, &name).await;
         }
-        let number = shared.oracle.borrow_mut().history.topic(&name);
+        let number = shared.oracle.borrow_mut().history.add_topic(&name);
         shared.topics.borrow_mut().push((number, name));
     }
-    if shared.load.dead_letters {
-        bury(shared, client).await;
+    if shared.workload.dead_letters {
+        create_dead_letter_topic(shared, client).await;
     }
-    while shared.lasting() < shared.load.subscriptions {
+    while shared.random_subscription_count() < shared.workload.subscriptions {
         subscribe(shared, client, rng).await;
     }
 }
 
-/// The topic of the dead letters, and a subscription that gets all of them. It is there before anything can die.
-async fn bury(shared: &Shared, client: &Client) {
-    let known = shared.oracle.borrow().history.dead_letters.is_some();
+/// Creates the dead-letter topic and a subscription that receives all of its messages, before any subscription uses the
+/// topic.
+async fn create_dead_letter_topic(shared: &Shared, client: &Client) {
+    let known = shared.oracle.borrow().history.dead_letter_topic.is_some();
     if known {
         return;
     }
-    until_done(async || client.create_topic(DEAD_LETTERS, config()).await).await;
+    retry_until_ok(async || client.create_topic(DEAD_LETTER_TOPIC, topic_config()).await).await;
     let name = "graves";
     let config = v1::SubscriptionConfig::default();
-    let bindings = [(DEAD_LETTERS, "#")];
-    until_done(async || client.create_subscription(name, config.clone(), &bindings).await).await;
+    let bindings = [(DEAD_LETTER_TOPIC, "#")];
+    retry_until_ok(async || client.create_subscription(name, config.clone(), &bindings).await).await;
     let mut oracle = shared.oracle.borrow_mut();
-    let topic = oracle.history.topic(DEAD_LETTERS);
-    oracle.history.dead_letters = Some(topic);
-    let number = oracle.history.subscription(name, vec![(topic, "#".to_owned())]);
+    let topic = oracle.history.add_topic(DEAD_LETTER_TOPIC);
+    oracle.history.dead_letter_topic = Some(topic);
+    let number = oracle.history.add_subscription(name, vec![(topic, "#".to_owned())]);
     if let Some(subscription) = oracle.history.subscriptions.get_mut(&number) {
-        (subscription.bound, subscription.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+        (subscription.bound_at, subscription.lease_timeout) = (Some(now()), DEFAULT_LEASE);
     }
     shared.subscriptions.borrow_mut().push((number, name.to_owned()));
 }
 
-async fn add_late(shared: &Shared, client: &Client, rng: &mut Rng) {
-    let all = shared.load.subscriptions + shared.load.late_subscriptions;
-    while shared.lasting() < all && shared.phase.get() == Phase::Busy {
+async fn add_late_subscriptions(shared: &Shared, client: &Client, rng: &mut Rng) {
+    let all = shared.workload.subscriptions + shared.workload.late_subscriptions;
+    while shared.random_subscription_count() < all && shared.phase.get() == Phase::Faults {
         let pause = rng.ms(500, 4_000);
         shared.pause(pause).await;
         subscribe(shared, client, rng).await;
     }
 }
 
-/// One more subscription, bound to one topic or several. What is published after it is there must come to it.
+/// Creates the next subscription, bound to one or all topics. It must receive every matching message published from
+/// then on.
 async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
     let topics = shared.topics.borrow().clone();
-    let name = format!("s{}", shared.lasting());
-    // Drawn from the name: whoever begins again creates the same.
-    let mut own = Rng::of(shared.seed, &name);
-    let filter = own.pick(&FILTERS).unwrap_or("#");
-    let both = own.percent(40);
-    let first = own.index(topics.len());
-    let bound: Vec<&(u64, String)> =
-        topics.iter().enumerate().filter(|(at, _)| *at == first || both).map(|(_, topic)| topic).collect();
-    let lease_timeout_ms = own.pick(&[1_000, 2_500, 60_000, 60_000]).unwrap_or(2_500);
-    let kind = own.pick(&KINDS).filter(|_| shared.load.kinds).unwrap_or_default();
+    let name = format!("s{}", shared.random_subscription_count());
+    // Derive the settings from the name, so that a restarted administrator creates the same subscription.
+    let mut settings_rng = Rng::new(shared.seed, &name);
+    let filter = settings_rng.pick(&FILTERS).unwrap_or("#");
+    let all_topics = settings_rng.percent(40);
+    let first = settings_rng.index(topics.len());
+    let bound: Vec<&(u64, String)> = topics
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| *at == first || all_topics)
+        .map(|(_, topic)| topic)
+        .collect();
+    let lease_timeout_ms = settings_rng.pick(&[1_000, 2_500, 60_000, 60_000]).unwrap_or(2_500);
+    let kind = settings_rng.pick(&KINDS).filter(|_| shared.workload.subscription_kinds).unwrap_or_default();
     let config = v1::SubscriptionConfig {
         kind: kind.into(),
-        priorities: shared.load.times && kind != SubscriptionKind::KeyShared && own.percent(40),
-        ..settings(shared.load.dead_letters, lease_timeout_ms, &mut own)
+        priorities: shared.workload.delays_and_priorities
+            && kind != SubscriptionKind::KeyShared
+            && settings_rng.percent(40),
+        ..choose_redelivery(shared.workload.dead_letters, lease_timeout_ms, &mut settings_rng)
     };
-    let backlog = backlog(shared, &name, !config.dead_letter_topic.is_empty());
+    let backlog = choose_backlog_limit(shared, &name, !config.dead_letter_topic.is_empty());
     let config = v1::SubscriptionConfig { backlog, ..config };
     if !config.dead_letter_topic.is_empty() {
-        shared.oracle.borrow_mut().history.buriers.insert(name.clone());
+        shared.oracle.borrow_mut().history.dead_letter_sources.insert(name.clone());
     }
-    // What its consumers make of each message goes there, with the ack.
-    let results = own.percent(30).then(|| format!("r{name}"));
+    // If there is a results topic, consumers publish a result to it in the same commit as each ack.
+    let results = settings_rng.percent(30).then(|| format!("r{name}"));
     if let Some(results) = &results {
-        until_done(async || client.create_topic(results, self::config()).await).await;
+        retry_until_ok(async || client.create_topic(results, topic_config()).await).await;
     }
-    let early = shared.load.starts && own.percent(60);
-    let start = if early { Start::Earliest } else { Start::Latest };
-    // A second filter of a topic must not bring again what the first one brought.
-    let second =
-        own.pick(&FILTERS).filter(|second| *second != filter && shared.load.starts && own.percent(50));
+    let from_earliest = shared.workload.earliest_starts && settings_rng.percent(60);
+    let start = if from_earliest { Start::Earliest } else { Start::Latest };
+    // A second filter on the same topic must not duplicate messages that match both filters.
+    let second = settings_rng
+        .pick(&FILTERS)
+        .filter(|second| *second != filter && shared.workload.earliest_starts && settings_rng.percent(50));
     let filters: Vec<&str> = [filter].into_iter().chain(second).collect();
     let all = || bound.iter().flat_map(|topic| filters.iter().map(move |filter| (topic, *filter)));
     let bindings: Vec<(&str, &str)> = all().map(|((_, topic), filter)| (topic.as_str(), filter)).collect();
-    until_done(async || client.create_subscription_from(&name, config.clone(), &bindings, start).await).await;
+    retry_until_ok(async || client.create_subscription_from(&name, config.clone(), &bindings, start).await)
+        .await;
     let numbered = all().map(|((topic, _), filter)| (*topic, filter.to_owned())).collect();
     let mut oracle = shared.oracle.borrow_mut();
-    let number = oracle.history.subscription(&name, numbered);
-    let results = results.map(|results| oracle.history.topic(&results));
+    let number = oracle.history.add_subscription(&name, numbered);
+    let results = results.map(|results| oracle.history.add_topic(&results));
     if let Some(subscription) = oracle.history.subscriptions.get_mut(&number) {
-        // Topics keep everything: what was sent before is as certain to come.
-        subscription.bound = Some(if early { Duration::ZERO } else { now() });
+        // Topics retain everything, so a subscription that starts at the earliest message must get earlier ones too.
+        subscription.bound_at = Some(if from_earliest { Duration::ZERO } else { now() });
         subscription.lease_timeout = Duration::from_millis(lease_timeout_ms);
         subscription.results = results;
-        subscription.gives_up = config.max_attempts.is_some();
-        subscription.buries = !config.dead_letter_topic.is_empty();
-        let gives_way = backlog.is_some_and(|limit| limit.when_full() != WhenFull::RejectPublish);
-        subscription.gives_way = gives_way;
-        // What it catches up with is not refused.
-        subscription.limited = backlog.is_some() && (gives_way || !early);
-        subscription.keyed = kind == SubscriptionKind::KeyShared;
-        subscription.orderly = !shared.load.times && kind != SubscriptionKind::KeyShared;
+        subscription.limits_attempts = config.max_attempts.is_some();
+        subscription.has_dead_letter_topic = !config.dead_letter_topic.is_empty();
+        let evicts = backlog.is_some_and(|limit| limit.when_full() != WhenFull::RejectPublish);
+        subscription.evicts = evicts;
+        // A backfill is never refused, so it can exceed the limit.
+        subscription.has_strict_limit = backlog.is_some() && (evicts || !from_earliest);
+        subscription.key_shared = kind == SubscriptionKind::KeyShared;
+        subscription.in_order = !shared.workload.delays_and_priorities && kind != SubscriptionKind::KeyShared;
     }
     crate::trace::line(format_args!("{name} ({kind:?}) is bound to {bindings:?} from {start:?}"));
     shared.subscriptions.borrow_mut().push((number, name));
     rng.next();
 }
 
-/// How much may be unsettled in a subscription: in every third one, of the runs that have limits.
-fn backlog(shared: &Shared, name: &str, buries: bool) -> Option<v1::BacklogLimit> {
-    // A stream of its own: what else is drawn is the same without limits.
-    let mut rng = Rng::of(shared.seed, &format!("backlog {name}"));
-    if !shared.load.limits || rng.percent(35) {
+/// Chooses a backlog limit. In runs with limits, about two thirds of the subscriptions have one.
+fn choose_backlog_limit(
+    shared: &Shared,
+    name: &str,
+    has_dead_letter_topic: bool,
+) -> Option<v1::BacklogLimit> {
+    // A separate random stream, so that limits do not shift the other choices.
+    let mut rng = Rng::new(shared.seed, &format!("backlog {name}"));
+    if !shared.workload.backlog_limits || rng.percent(35) {
         return None;
     }
     let when_full = match rng.below(4) {
         0 | 1 => WhenFull::RejectPublish,
-        2 if buries => WhenFull::DeadLetterOldest,
+        2 if has_dead_letter_topic => WhenFull::DeadLetterOldest,
         _ => WhenFull::DropOldest,
     };
     let (messages, bytes) = (rng.between(3, 90), rng.between(1_500, 20_000));
@@ -172,37 +189,41 @@ fn backlog(shared: &Shared, name: &str, buries: bool) -> Option<v1::BacklogLimit
     })
 }
 
-/// How a subscription treats what is not acked. Delays are short: the end of a run waits for them.
-fn settings(dead_letters: bool, lease_timeout_ms: u64, own: &mut Rng) -> v1::SubscriptionConfig {
+/// Chooses the redelivery settings of a subscription. Backoffs are short because the end of a run waits for them.
+fn choose_redelivery(
+    dead_letters: bool,
+    lease_timeout_ms: u64,
+    settings_rng: &mut Rng,
+) -> v1::SubscriptionConfig {
     let kinds = [
         Some(Kind::FixedMs(0)),
         Some(Kind::FixedMs(200)),
         Some(Kind::Linear(v1::LinearBackoff { step_ms: 100, max_ms: 500 })),
         Some(Kind::Exponential(v1::ExponentialBackoff { first_ms: 50, max_ms: 2_000 })),
     ];
-    let kind = kinds.into_iter().nth(own.index(4)).flatten();
-    let buries = own.percent(70) && dead_letters;
-    let max_attempts = own.pick(&[None, Some(1), Some(2), Some(4)]).flatten();
+    let kind = kinds.into_iter().nth(settings_rng.index(4)).flatten();
+    let has_dead_letter_topic = settings_rng.percent(70) && dead_letters;
+    let max_attempts = settings_rng.pick(&[None, Some(1), Some(2), Some(4)]).flatten();
     v1::SubscriptionConfig {
         lease_timeout_ms,
-        max_attempts: max_attempts.filter(|_| buries),
+        max_attempts: max_attempts.filter(|_| has_dead_letter_topic),
         backoff: kind.map(|kind| v1::Backoff { kind: Some(kind) }),
-        dead_letter_topic: if buries { DEAD_LETTERS.to_owned() } else { String::new() },
+        dead_letter_topic: if has_dead_letter_topic { DEAD_LETTER_TOPIC.to_owned() } else { String::new() },
         ..v1::SubscriptionConfig::default()
     }
 }
 
-/// Things that come and go beside those that last, and purges.
-async fn disturb(shared: &Shared, client: &Client, rng: &mut Rng) {
+/// Purges subscriptions and creates short-lived topics until the fault phase ends.
+async fn purge_and_churn(shared: &Shared, client: &Client, rng: &mut Rng) {
     let mut round = 0_u64;
-    while shared.phase.get() == Phase::Busy {
+    while shared.phase.get() == Phase::Faults {
         let pause = rng.ms(200, 2_000);
         shared.pause(pause).await;
         round += 1;
-        if shared.load.purges && rng.percent(30) {
+        if shared.workload.purges && rng.percent(30) {
             purge(shared, client, rng).await;
         }
-        if shared.load.churn {
+        if shared.workload.churn {
             churn(shared, client, round, rng).await;
         }
     }
@@ -218,18 +239,19 @@ async fn purge(shared: &Shared, client: &Client, rng: &mut Rng) {
             subscription.purged_until = until;
         }
     };
-    // This host may die meanwhile, and others purge too.
+    // Until the purge is answered, assume that it can happen at any later time: this host may crash, and an earlier
+    // purge may still be pending.
     let before = shared.oracle.borrow().history.subscriptions.get(number).map(|s| s.purged_until);
     purged_until(Duration::MAX);
     let answered = client.purge_subscription(name).await;
-    let alone = before.is_some_and(|before| before < Duration::MAX);
-    if alone && !matches!(answered, Err(CallError::TimedOut { .. })) {
+    let no_pending_purge = before.is_some_and(|before| before < Duration::MAX);
+    if no_pending_purge && !matches!(answered, Err(CallError::TimedOut { .. })) {
         purged_until(now());
     }
 }
 
-/// A topic with a subscription and a message, gone again soon. Answers are not looked at: what they may be is the
-/// business of other tests, that nothing else suffers is this one's.
+/// Creates a topic and a subscription, publishes a few messages, and usually deletes both. Ignores the responses, which
+/// other tests cover. The purpose is to check that the permanent topics are not affected.
 async fn churn(shared: &Shared, client: &Client, round: u64, rng: &mut Rng) {
     let (topic, subscription) = (format!("x{round}"), format!("y{round}"));
     drop(client.create_topic(&topic, v1::TopicConfig::default()).await);
@@ -242,10 +264,11 @@ async fn churn(shared: &Shared, client: &Client, round: u64, rng: &mut Rng) {
     });
     for _ in 0..rng.below(20) {
         let message = quorate_client::Message::new("x");
-        let message = if shared.load.times { message.ttl(rng.ms(1, 800)) } else { message };
+        let message =
+            if shared.workload.delays_and_priorities { message.ttl(rng.ms(1, 800)) } else { message };
         drop(publisher.send(&topic, message).await);
     }
-    if shared.load.times {
+    if shared.workload.delays_and_priorities {
         let later = quorate_client::Message::new("later").delay(Duration::from_secs(60));
         if let Ok(receipt) = publisher.publish(&topic, later).await {
             drop(client.cancel_scheduled(&topic, receipt.offset).await);
@@ -262,7 +285,7 @@ async fn churn(shared: &Shared, client: &Client, round: u64, rng: &mut Rng) {
     }
 }
 
-pub(super) fn config() -> v1::TopicConfig {
+pub(super) fn topic_config() -> v1::TopicConfig {
     v1::TopicConfig {
         retention_bytes: Some(RETENTION_BYTES),
         message_id_window_ms: Some(MESSAGE_ID_WINDOW_MS),
@@ -270,9 +293,9 @@ pub(super) fn config() -> v1::TopicConfig {
     }
 }
 
-/// Asks until it is done; creating again what is there with the same settings is.
-pub(super) async fn until_done<F: Future<Output = Result<(), CallError>>>(ask: impl Fn() -> F) {
-    while ask().await.is_err() {
-        tokio::time::sleep(RETRY).await;
+/// Retries a call until it succeeds. Creating an object that already exists with the same settings counts as success.
+pub(super) async fn retry_until_ok<F: Future<Output = Result<(), CallError>>>(call: impl Fn() -> F) {
+    while call().await.is_err() {
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

@@ -1,9 +1,9 @@
-//! Consumers: quick ones, slow ones, ones that return or reject what they get, ones that never settle, ones that leave in
-//! the middle.
+//! The consumer clients. During the fault phase they misbehave at random: they are slow, nack or reject messages, never
+//! settle some, or disconnect with messages unsettled. Afterwards they ack everything.
 
 use super::worker::Worker;
 use super::{Phase, Shared, requester};
-use crate::oracle::{Arrival, Verdict};
+use crate::oracle::{ObservedDelivery, Verdict};
 use crate::rng::Rng;
 use crate::trace;
 use futures::future::LocalBoxFuture;
@@ -14,14 +14,14 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often it is looked for subscriptions that have come.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The group of the namespace `default`.
+/// How often to check for new subscriptions.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The Raft group of the namespace `default`.
 const DEFAULT_GROUP: u64 = 1;
 
-/// How a consumer behaves while it may misbehave.
+/// How a consumer behaves during one attachment.
 #[derive(Clone, Copy, Debug)]
-struct Manners {
+struct Behavior {
     credit: u64,
     slow: Duration,
     nack_percent: u64,
@@ -29,33 +29,33 @@ struct Manners {
     forget_percent: u64,
     leave_percent: u64,
     extend_percent: u64,
-    /// It stays the same consumer for as long as its host lives, so that something can be said about order.
+    /// The consumer stays attached until its host crashes, so that the oracle can check the order of its deliveries.
     stays: bool,
     priority: i32,
 }
 
-impl Manners {
-    fn draw(rng: &mut Rng) -> Self {
-        let or_not = |rng: &mut Rng, percent, value| if rng.percent(percent) { value } else { 0 };
+impl Behavior {
+    fn random(rng: &mut Rng) -> Self {
+        let maybe = |rng: &mut Rng, percent, value| if rng.percent(percent) { value } else { 0 };
         Self {
             credit: rng.pick(&[1, 3, 10, 100]).unwrap_or(10),
-            slow: Duration::from_millis(or_not(rng, 30, 20)),
-            nack_percent: or_not(rng, 40, 15),
-            reject_percent: or_not(rng, 20, 5),
-            forget_percent: or_not(rng, 30, 10),
-            leave_percent: or_not(rng, 30, 2),
-            extend_percent: or_not(rng, 30, 10),
+            slow: Duration::from_millis(maybe(rng, 30, 20)),
+            nack_percent: maybe(rng, 40, 15),
+            reject_percent: maybe(rng, 20, 5),
+            forget_percent: maybe(rng, 30, 10),
+            leave_percent: maybe(rng, 30, 2),
+            extend_percent: maybe(rng, 30, 10),
             stays: false,
             priority: rng.pick(&[0, 0, 1, -1]).unwrap_or(0),
         }
     }
 
-    /// With credit enough to get through with what it has left behind when it has learnt to behave.
-    fn stay(self) -> Self {
+    /// Makes the consumer stay attached. It gets enough credit to clear its backlog after the fault phase.
+    fn staying(self) -> Self {
         Self { stays: true, credit: self.credit.max(30), forget_percent: 0, leave_percent: 0, ..self }
     }
 
-    const GOOD: Self = Self {
+    const WELL_BEHAVED: Self = Self {
         credit: 200,
         slow: Duration::ZERO,
         nack_percent: 0,
@@ -68,38 +68,44 @@ impl Manners {
     };
 }
 
-/// Attaches this host's consumers to every subscription that comes.
-pub(super) async fn follow(shared: Rc<Shared>, host: u64) -> turmoil::Result {
+/// Starts this host's consumers for each subscription as it is created.
+pub(super) async fn run(shared: Rc<Shared>, host: u64) -> turmoil::Result {
     let mut rng = shared.rng("consumers");
     let mut served = BTreeSet::new();
     loop {
-        let there = shared.subscriptions.borrow().clone();
-        for (number, name) in there {
+        let subscriptions = shared.subscriptions.borrow().clone();
+        for (number, name) in subscriptions {
             if !served.insert(number) {
                 continue;
             }
-            // One of the hosts has all of a subscription's consumers, or each has some.
+            // Even-numbered subscriptions have consumers on both hosts, odd-numbered ones on a single host.
             let spread = number % 2 == 0;
-            let count = rng.between(1, shared.load.consumers_max);
+            let count = rng.between(1, shared.workload.consumers_max);
             let mine = spread || (number / 2) % super::HOSTS.len() as u64 == host;
             let alone = !spread && count == 1;
             for _ in (0..count).filter(|_| mine) {
-                let mut own = Rng::of(rng.next(), "consumer");
-                if let Some(client) = shared.client(&mut own, None) {
-                    let results = shared.results(number);
-                    let worker =
-                        results.map(|results| Worker::new(&shared, &client, host, results, &mut own));
-                    let work =
-                        consume(Rc::clone(&shared), client, (number, name.clone()), (alone, worker), own);
+                let mut consumer_rng = Rng::new(rng.next(), "consumer");
+                if let Some(client) = shared.client(&mut consumer_rng, None) {
+                    let results = shared.results_topic(number);
+                    let worker = results
+                        .map(|results| Worker::new(&shared, &client, host, results, &mut consumer_rng));
+                    let work = consume(
+                        Rc::clone(&shared),
+                        client,
+                        (number, name.clone()),
+                        (alone, worker),
+                        consumer_rng,
+                    );
                     tokio::task::spawn_local(work);
                 }
             }
         }
-        shared.pause(LOOK_EVERY).await;
+        shared.pause(POLL_INTERVAL).await;
     }
 }
 
-/// Attaches again and again. `alone`: it is the only consumer of the subscription. What a worker acks it commits.
+/// Attaches a consumer, and attaches a new one whenever it ends. `alone` means that it is the subscription's only
+/// consumer. With a `worker`, each ack is committed together with a result.
 async fn consume(
     shared: Rc<Shared>,
     client: Client,
@@ -108,39 +114,48 @@ async fn consume(
     mut rng: Rng,
 ) {
     loop {
-        let began = shared.phase.get();
-        let manners = if began == Phase::Busy { Manners::draw(&mut rng) } else { Manners::GOOD };
-        let manners = if alone { manners.stay() } else { manners };
-        let credit = u32::try_from(manners.credit).unwrap_or(1);
-        let priority = if shared.load.kinds { manners.priority } else { 0 };
-        shared.oracle.borrow_mut().consumes(number);
+        let start_phase = shared.phase.get();
+        let behavior =
+            if start_phase == Phase::Faults { Behavior::random(&mut rng) } else { Behavior::WELL_BEHAVED };
+        let behavior = if alone { behavior.staying() } else { behavior };
+        let credit = u32::try_from(behavior.credit).unwrap_or(1);
+        let priority = if shared.workload.subscription_kinds { behavior.priority } else { 0 };
+        shared.oracle.borrow_mut().record_consumer(number);
         let options = ConsumerOptions { credit, priority, ..ConsumerOptions::default() };
         if let Ok(consumer) = client.consume(&name, options).await {
-            attached(&shared, (&client, consumer), number, (began, manners), worker.as_ref(), &mut rng).await;
+            process_deliveries(
+                &shared,
+                (&client, consumer),
+                number,
+                (start_phase, behavior),
+                worker.as_ref(),
+                &mut rng,
+            )
+            .await;
         }
         let pause = rng.ms(10, 300);
         shared.pause(pause).await;
     }
 }
 
-/// One attachment, with its reconnects, until it ends or leaves.
-async fn attached(
+/// Processes deliveries, across automatic reconnects, until the consumer fails or decides to leave.
+async fn process_deliveries(
     shared: &Shared,
     (client, mut consumer): (&Client, Consumer),
     subscription: u64,
-    (began, manners): (Phase, Manners),
+    (start_phase, behavior): (Phase, Behavior),
     worker: Option<&Worker>,
     rng: &mut Rng,
 ) {
     let attachment = consumer.attachment();
     let mut settling: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
     loop {
-        // Who has learnt to behave begins anew, so that what was forgotten comes again.
-        let learnt = began == Phase::Busy && shared.phase.get() != began;
-        if learnt && !manners.stays {
+        // After the fault phase, reattach so that the messages that were never settled are redelivered.
+        let faults_ended = start_phase == Phase::Faults && shared.phase.get() != start_phase;
+        if faults_ended && !behavior.stays {
             return consumer.close().await;
         }
-        let manners = if learnt { Manners::GOOD } else { manners };
+        let behavior = if faults_ended { Behavior::WELL_BEHAVED } else { behavior };
         let delivery = tokio::select! {
             biased;
             Some(()) = settling.next(), if !settling.is_empty() => continue,
@@ -148,28 +163,28 @@ async fn attached(
                 Some(Ok(delivery)) => delivery,
                 Some(Err(_)) | None => return,
             },
-            () = shared.changed.notified() => continue,
+            () = shared.phase_changed.notified() => continue,
         };
-        let who = format!("{DEFAULT_GROUP}:{}", attachment.borrow().consumer);
-        arrived(shared, subscription, who, &delivery);
+        let consumer_id = format!("{DEFAULT_GROUP}:{}", attachment.borrow().consumer);
+        report_delivery(shared, subscription, consumer_id, &delivery);
         if let Some(reply) = requester::reply(shared, client, &delivery) {
             settling.push(Box::pin(reply));
         }
-        if !manners.slow.is_zero() {
-            shared.pause(manners.slow).await;
+        if !behavior.slow.is_zero() {
+            shared.pause(behavior.slow).await;
         }
-        if rng.percent(manners.extend_percent) {
+        if rng.percent(behavior.extend_percent) {
             settling.push(Box::pin(settle(shared, subscription, &delivery, Settle::Extend)));
         }
-        match (settle_of(manners, rng), worker) {
+        match (choose_settlement(behavior, rng), worker) {
             (Some(Settle::Ack), Some(worker)) => {
                 settling.push(worker.commit(shared, subscription, delivery).await);
             }
             (Some(how), _) => settling.push(Box::pin(settle(shared, subscription, &delivery, how))),
             (None, _) => {}
         }
-        if rng.percent(manners.leave_percent) {
-            // Dropped: what is held goes back.
+        if rng.percent(behavior.leave_percent) {
+            // Dropping the consumer requeues its unsettled messages.
             return;
         }
     }
@@ -185,21 +200,21 @@ enum Settle {
     Extend,
 }
 
-fn settle_of(manners: Manners, rng: &mut Rng) -> Option<Settle> {
-    let drawn = rng.below(100);
-    let nack = manners.nack_percent;
-    let reject = nack + manners.reject_percent;
-    let forget = reject + manners.forget_percent;
-    match drawn {
-        drawn if drawn < nack && drawn % 3 == 0 => Some(Settle::NackAfter(rng.ms(0, 1_500))),
-        drawn if drawn < nack => Some(Settle::Nack),
-        drawn if drawn < reject => Some(Settle::Reject),
-        drawn if drawn < forget => None,
+fn choose_settlement(behavior: Behavior, rng: &mut Rng) -> Option<Settle> {
+    let roll = rng.below(100);
+    let nack = behavior.nack_percent;
+    let reject = nack + behavior.reject_percent;
+    let forget = reject + behavior.forget_percent;
+    match roll {
+        roll if roll < nack && roll % 3 == 0 => Some(Settle::NackAfter(rng.ms(0, 1_500))),
+        roll if roll < nack => Some(Settle::Nack),
+        roll if roll < reject => Some(Settle::Reject),
+        roll if roll < forget => None,
         _ => Some(Settle::Ack),
     }
 }
 
-/// Asks at once, whenever the answer is waited for.
+/// Sends the settlement immediately. The returned future waits for the response and reports it to the oracle.
 fn settle<'a>(
     shared: &'a Shared,
     subscription: u64,
@@ -220,13 +235,13 @@ fn settle<'a>(
             "s{subscription} position {position} attempt {attempt} {verdict:?}: {answer:?}"
         ));
         if answer.is_ok() {
-            shared.oracle.borrow_mut().settled(subscription, position, attempt, verdict);
+            shared.oracle.borrow_mut().record_settlement(subscription, position, attempt, verdict);
         }
     }
 }
 
-fn arrived(shared: &Shared, subscription: u64, consumer: String, delivery: &Delivery) {
-    let arrival = Arrival {
+fn report_delivery(shared: &Shared, subscription: u64, consumer: String, delivery: &Delivery) {
+    let arrival = ObservedDelivery {
         subscription,
         consumer,
         position: delivery.position,
@@ -243,8 +258,8 @@ fn arrived(shared: &Shared, subscription: u64, consumer: String, delivery: &Deli
     };
     trace::number(delivery.position);
     trace::detail(format_args!(
-        "s{subscription} position {} attempt {} comes to {}",
+        "s{subscription} position {} attempt {} is delivered to {}",
         arrival.position, arrival.attempt, arrival.consumer
     ));
-    shared.oracle.borrow_mut().arrived(&arrival);
+    shared.oracle.borrow_mut().record_delivery(&arrival);
 }

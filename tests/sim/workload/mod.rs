@@ -1,15 +1,16 @@
-//! Who uses the cluster: publishers, consumers, readers and an administrator, on hosts of their own, through the public
-//! client.
+//! The workload: publishers, consumers, readers and an administrator.
+//!
+//! They run on two client hosts, use the public client library, and report what they observe to the oracle.
 
 mod admin;
+mod compacted;
 mod consumer;
 mod producer;
 mod publisher;
 mod reader;
 mod redriver;
-mod registry;
-mod repeater;
 mod requester;
+mod retrier;
 mod routes;
 mod seeker;
 mod sharded;
@@ -18,7 +19,7 @@ mod worker;
 use crate::determinism;
 use crate::net::SimNet;
 use crate::oracle::Oracle;
-use crate::plan::{CLIENT_PORT, Load, NODES, Plan, host};
+use crate::plan::{CLIENT_PORT, NODES, Plan, Workload, host};
 use crate::rng::{Rng, SeededEntropy};
 use quorate_client::{Client, ClientOptions};
 use quorate_types::NodeId;
@@ -30,94 +31,96 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use turmoil::Sim;
 
-/// Hosts on which clients live. Two, so that one may die and the other goes on.
+/// The hosts that run clients. There are two, so that one continues while the other is down.
 pub(crate) const HOSTS: [&str; 2] = ["c1", "c2"];
 
-/// What clients are asked to do now.
+/// The phase of a run, which determines how the clients behave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// Publish, consume, misbehave.
-    Busy,
-    /// Publish and consume in good order: something must get through again.
+    /// Faults are being injected. Clients publish and consume, and consumers misbehave.
+    Faults,
+    /// The faults have ended. Clients publish and consume normally, and messages must get through again.
     Recovering,
-    /// Finish what was begun; publish nothing more.
+    /// Clients finish their pending work and publish nothing new.
     Draining,
 }
 
-/// What all clients of a run share.
+/// State shared by all clients of a run. It survives crashes of the client hosts.
 pub(crate) struct Shared {
     pub(crate) oracle: RefCell<Oracle>,
     pub(crate) phase: Cell<Phase>,
-    pub(crate) changed: Notify,
-    pub(crate) load: Load,
+    pub(crate) phase_changed: Notify,
+    pub(crate) workload: Workload,
     pub(crate) seed: u64,
-    /// Topics and subscriptions that last, once they are there.
+    /// Number and name of each permanent topic that has been created.
     pub(crate) topics: RefCell<Vec<(u64, String)>>,
+    /// Number and name of each permanent subscription that has been created.
     pub(crate) subscriptions: RefCell<Vec<(u64, String)>>,
-    /// Publishers that live, by host.
+    /// Host index and oracle number of each running publisher.
     publishers: RefCell<Vec<(u64, u64)>>,
-    /// The compacted topic.
-    registry: Cell<registry::Registry>,
-    /// What the named producers have to publish.
-    files: Vec<RefCell<producer::File>>,
-    /// The namespace with several shards, once it is there.
-    sharded: RefCell<Option<sharded::Sharded>>,
-    /// Counts starts of clients, so that none draws what another drew.
-    starts: Cell<u64>,
+    /// The oracle's number for the compacted topic, once it exists.
+    compacted_topic: Cell<compacted::CompactedTopic>,
+    /// The input file of each named producer.
+    files: Vec<RefCell<producer::InputFile>>,
+    /// The sharded namespace, once it exists.
+    sharded: RefCell<Option<sharded::ShardedNamespace>>,
+    /// Counts client starts, so that each one gets a different random stream.
+    clients_started: Cell<u64>,
 }
 
 impl Shared {
     pub(crate) fn new(plan: &Plan) -> Rc<Self> {
         Rc::new(Self {
             oracle: RefCell::default(),
-            phase: Cell::new(Phase::Busy),
-            changed: Notify::new(),
-            load: plan.load.clone(),
+            phase: Cell::new(Phase::Faults),
+            phase_changed: Notify::new(),
+            workload: plan.workload.clone(),
             seed: plan.seed,
             topics: RefCell::default(),
             subscriptions: RefCell::default(),
             publishers: RefCell::default(),
-            registry: Cell::new(None),
-            files: (0..plan.load.producers).map(|_| RefCell::default()).collect(),
+            compacted_topic: Cell::new(None),
+            files: (0..plan.workload.producers).map(|_| RefCell::default()).collect(),
             sharded: RefCell::default(),
-            starts: Cell::new(0),
+            clients_started: Cell::new(0),
         })
     }
 
-    fn file(&self, producer: u64) -> Option<&RefCell<producer::File>> {
+    fn file(&self, producer: u64) -> Option<&RefCell<producer::InputFile>> {
         self.files.get(usize::try_from(producer).ok()?)
     }
 
-    /// A host died: nobody will say what became of what its publishers had sent.
+    /// Marks the pending publishes of a crashed client host as having an unknown outcome.
     pub(crate) fn abandon(&self, host: usize) {
         let dead: Vec<u64> = {
             let mut publishers = self.publishers.borrow_mut();
-            let (gone, stay) = publishers.drain(..).partition(|(of, _)| *of == host as u64);
-            *publishers = stay;
-            let gone: Vec<(u64, u64)> = gone;
-            gone.into_iter().map(|(_, publisher)| publisher).collect()
+            let (crashed, running) = publishers.drain(..).partition(|(of, _)| *of == host as u64);
+            *publishers = running;
+            let crashed: Vec<(u64, u64)> = crashed;
+            crashed.into_iter().map(|(_, publisher)| publisher).collect()
         };
         self.oracle.borrow_mut().history.abandon(&dead);
     }
 
-    /// Moves on to a phase and wakes everybody.
-    pub(crate) fn enter(&self, phase: Phase) {
+    /// Enters a phase and wakes all paused clients.
+    pub(crate) fn enter_phase(&self, phase: Phase) {
         self.phase.set(phase);
-        self.changed.notify_waiters();
+        self.phase_changed.notify_waiters();
     }
 
-    /// Subscriptions beside those that are there for a purpose: `graves` and those of [`routes`].
-    fn lasting(&self) -> u64 {
+    /// Number of subscriptions with random settings (`s0`, `s1`, …). Excludes special-purpose ones such as those of
+    /// [`routes`].
+    fn random_subscription_count(&self) -> u64 {
         self.subscriptions.borrow().iter().filter(|(_, name)| name.starts_with('s')).count() as u64
     }
 
-    /// A stream of draws for a client that starts.
+    /// Creates a new random stream for a client that is starting.
     pub(crate) fn rng(&self, role: &str) -> Rng {
-        self.starts.set(self.starts.get() + 1);
-        Rng::of(self.seed, &format!("{role} {}", self.starts.get()))
+        self.clients_started.set(self.clients_started.get() + 1);
+        Rng::new(self.seed, &format!("{role} {}", self.clients_started.get()))
     }
 
-    /// A client that knows all nodes, or one of them only.
+    /// Creates a client that knows all nodes, or only the given one.
     pub(crate) fn client(&self, rng: &mut Rng, only: Option<u64>) -> Option<Client> {
         let nodes: Vec<String> = (1..=NODES)
             .filter(|n| only.is_none_or(|only| only == *n))
@@ -139,18 +142,18 @@ impl Shared {
         Client::new(&nodes, options).ok()
     }
 
-    /// Where the results of a subscription's consumers go, if they are workers.
-    fn results(&self, subscription: u64) -> Option<(u64, String)> {
+    /// Number and name of a subscription's results topic, if its consumers are workers.
+    fn results_topic(&self, subscription: u64) -> Option<(u64, String)> {
         let oracle = self.oracle.borrow();
         let results = oracle.history.subscriptions.get(&subscription)?.results?;
         Some((results, oracle.history.topics.get(&results)?.clone()))
     }
 
-    /// Sleeps, or until the phase changes.
+    /// Sleeps for `pause`, or until the phase changes.
     async fn pause(&self, pause: Duration) {
-        let changed = self.changed.notified();
-        // Late by nothing: whoever sleeps looks at the phase when it wakes.
-        drop(tokio::time::timeout(pause, changed).await);
+        let phase_changed = self.phase_changed.notified();
+        // The result is not needed: callers check the phase themselves when they wake.
+        drop(tokio::time::timeout(pause, phase_changed).await);
     }
 }
 
@@ -159,45 +162,45 @@ fn now() -> Duration {
     determinism::elapsed()
 }
 
-/// Makes the clients' hosts.
+/// Registers the client hosts with the simulation.
 pub(crate) fn register(sim: &mut Sim<'_>, shared: &Rc<Shared>) {
-    for (at, name) in (0_u64..).zip(HOSTS) {
+    for (host_index, name) in (0_u64..).zip(HOSTS) {
         let shared = Rc::clone(shared);
-        sim.host(name, move || live(Rc::clone(&shared), at));
+        sim.host(name, move || run_host(Rc::clone(&shared), host_index));
     }
 }
 
-/// One host's share of the clients, from its start until it is killed.
-async fn live(shared: Rc<Shared>, at: u64) -> turmoil::Result {
-    let mine = |n: &u64| n % HOSTS.len() as u64 == at;
-    tokio::task::spawn_local(admin::live(Rc::clone(&shared), at));
-    for _ in (0..shared.load.publishers).filter(mine) {
-        tokio::task::spawn_local(publisher::live(Rc::clone(&shared), at));
+/// The main function of a client host: runs its share of the clients until the host crashes.
+async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
+    let mine = |n: &u64| n % HOSTS.len() as u64 == host_index;
+    tokio::task::spawn_local(admin::run(Rc::clone(&shared), host_index));
+    for _ in (0..shared.workload.publishers).filter(mine) {
+        tokio::task::spawn_local(publisher::run(Rc::clone(&shared), host_index));
     }
-    if at == 0 && shared.load.registry {
-        tokio::task::spawn_local(registry::write(Rc::clone(&shared), at));
+    if host_index == 0 && shared.workload.compacted_topic {
+        tokio::task::spawn_local(compacted::write(Rc::clone(&shared), host_index));
     }
-    if at == 1 && shared.load.registry {
-        tokio::task::spawn_local(registry::read(Rc::clone(&shared)));
+    if host_index == 1 && shared.workload.compacted_topic {
+        tokio::task::spawn_local(compacted::read(Rc::clone(&shared)));
     }
-    if at == 0 && shared.load.repeats {
-        tokio::task::spawn_local(repeater::live(Rc::clone(&shared), at));
+    if host_index == 0 && shared.workload.message_id_retries {
+        tokio::task::spawn_local(retrier::run(Rc::clone(&shared), host_index));
     }
-    tokio::task::spawn_local(requester::live(Rc::clone(&shared), at));
-    if at == 1 {
-        tokio::task::spawn_local(seeker::live(Rc::clone(&shared)));
+    tokio::task::spawn_local(requester::run(Rc::clone(&shared), host_index));
+    if host_index == 1 {
+        tokio::task::spawn_local(seeker::run(Rc::clone(&shared)));
     } else {
-        tokio::task::spawn_local(redriver::live(Rc::clone(&shared)));
+        tokio::task::spawn_local(redriver::run(Rc::clone(&shared)));
     }
-    for number in (0..shared.load.producers).filter(mine) {
-        tokio::task::spawn_local(producer::live(Rc::clone(&shared), number));
+    for number in (0..shared.workload.producers).filter(mine) {
+        tokio::task::spawn_local(producer::run(Rc::clone(&shared), number));
     }
-    for number in (0..shared.load.readers).filter(|n| mine(&(n + 1))) {
-        tokio::task::spawn_local(reader::live(Rc::clone(&shared), number));
+    for number in (0..shared.workload.readers).filter(|n| mine(&(n + 1))) {
+        tokio::task::spawn_local(reader::run(Rc::clone(&shared), number));
     }
-    // Nothing at all where there is none: tasks are numbered over the whole process.
-    if shared.load.shards > 0 {
-        tokio::task::spawn_local(sharded::live(Rc::clone(&shared), at));
+    // Spawn no task unless it is needed: an extra task would shift the IDs of all later tasks and change the run.
+    if shared.workload.shards > 0 {
+        tokio::task::spawn_local(sharded::run(Rc::clone(&shared), host_index));
     }
-    consumer::follow(shared, at).await
+    consumer::run(shared, host_index).await
 }

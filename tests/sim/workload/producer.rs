@@ -1,9 +1,11 @@
-//! A named producer: what it publishes lies in a file, and a line's place in it is its number. It is given up without goodbye
-//! and opened again, by itself and when its host dies, and begins at some line that it may have sent before.
+//! A named producer that publishes the lines of a simulated input file, using line numbers as sequence numbers.
+//!
+//! The producer is dropped without being closed and then reopened, both periodically and when its host crashes. After
+//! reopening, it resends some lines that may already be stored. Each line must be stored only once.
 
 use super::publisher::{SUBJECTS, TIMEOUT};
 use super::{Phase, Shared, now};
-use crate::oracle::{Outcome, Sent, Uid, Violation, payload};
+use crate::oracle::{MessageUid, Outcome, SentMessage, Violation, payload};
 use crate::rng::Rng;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_client::{Message, Producer, ProducerOptions, PublishError, Reason, Receipt};
@@ -13,38 +15,39 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// While it does nothing it looks again so often.
-const IDLE: Duration = Duration::from_millis(50);
-/// It begins up to so many lines before the first that is not answered.
-const REPEATED_MAX: u64 = 20;
+/// Polling interval while there is nothing to send.
+const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+/// After reopening, the producer starts up to this many lines before the first unanswered line.
+const RESENT_LINES_MAX: u64 = 20;
 
-/// What a producer has to publish; its host may die, the file stays.
+/// The messages that a producer has to publish. The file survives a crash of the producer's host.
 #[derive(Default)]
-pub(super) struct File {
-    /// As the oracle numbers publishers.
+pub(super) struct InputFile {
+    /// The oracle's number for this publisher.
     publisher: u64,
     lines: Vec<Line>,
-    /// Lines without an answer, by number.
-    open: BTreeSet<u64>,
-    /// An opening was given up, or begun by a host that may have died since: it may be done late, and fence the next one.
-    doubtful: bool,
+    /// Numbers of the lines that have no response yet.
+    unanswered: BTreeSet<u64>,
+    /// An earlier request to open the producer failed or was interrupted by a crash. It can still be applied late and
+    /// fence the current producer.
+    may_be_fenced: bool,
 }
 
 #[derive(Clone)]
 struct Line {
-    uid: Uid,
+    uid: MessageUid,
     topic: String,
     message: Message,
 }
 
 type Answer = Pin<Box<dyn Future<Output = (u64, Result<Receipt, PublishError>)>>>;
 
-pub(super) async fn live(shared: Rc<Shared>, which: u64) {
+pub(super) async fn run(shared: Rc<Shared>, producer_index: u64) {
     let mut rng = shared.rng("producer");
-    if let Some(file) = shared.file(which) {
+    if let Some(file) = shared.file(producer_index) {
         let mut file = file.borrow_mut();
-        // Not the first life of this host: the one before may have died while it opened.
-        file.doubtful |= file.publisher > 0;
+        // If the host has restarted, it may have crashed while it was opening the producer.
+        file.may_be_fenced |= file.publisher > 0;
         if file.publisher == 0 {
             file.publisher = rng.next().max(1);
         }
@@ -57,63 +60,69 @@ pub(super) async fn live(shared: Rc<Shared>, which: u64) {
             prefer_leader: rng.percent(40),
             ..ProducerOptions::default()
         };
-        match client.producer(&format!("p{which}"), options).await {
-            Ok(producer) => life(&shared, which, &producer, &mut rng).await,
+        match client.producer(&format!("p{producer_index}"), options).await {
+            Ok(producer) => publish_until_reopen(&shared, producer_index, &producer, &mut rng).await,
             Err(error) => {
-                crate::trace::detail(format_args!("producer p{which} is not opened: {error}"));
-                if let Some(file) = shared.file(which) {
-                    file.borrow_mut().doubtful = true;
+                crate::trace::detail(format_args!("producer p{producer_index} failed to open: {error}"));
+                if let Some(file) = shared.file(producer_index) {
+                    file.borrow_mut().may_be_fenced = true;
                 }
-                shared.pause(IDLE).await;
+                shared.pause(IDLE_INTERVAL).await;
             }
         }
     }
 }
 
-/// From one opening to the next.
-async fn life(shared: &Shared, which: u64, producer: &Producer, rng: &mut Rng) {
-    let Some(file) = shared.file(which) else { return };
-    let (length, first_open) = {
+/// Publishes with one opened producer, until an error occurs or it is time to reopen.
+async fn publish_until_reopen(shared: &Shared, producer_index: u64, producer: &Producer, rng: &mut Rng) {
+    let Some(file) = shared.file(producer_index) else { return };
+    let (length, first_unanswered) = {
         let file = file.borrow();
         let length = file.lines.len() as u64;
-        (length, file.open.first().copied().unwrap_or(length + 1))
+        (length, file.unanswered.first().copied().unwrap_or(length + 1))
     };
     let last = producer.last_sequence();
-    crate::trace::detail(format_args!("producer p{which} opened: epoch {} last {last}", producer.epoch()));
-    if last + 1 < first_open || last > length {
-        let what =
-            format!("producer p{which} is at {last}, with {length} lines and {first_open} the first open");
-        shared.oracle.borrow_mut().found(Violation::new("producers", what));
+    crate::trace::detail(format_args!(
+        "producer p{producer_index} opened: epoch {} last {last}",
+        producer.epoch()
+    ));
+    if last + 1 < first_unanswered || last > length {
+        let detail = format!(
+            "producer p{producer_index} is at {last}; {length} lines, first unanswered: {first_unanswered}"
+        );
+        shared.oracle.borrow_mut().report(Violation::new("producers", detail));
         return;
     }
-    let window = usize::try_from(rng.between(1, shared.load.window)).unwrap_or(1);
-    let mut at = first_open.saturating_sub(rng.below(REPEATED_MAX + 1)).max(1);
-    let ends = now() + rng.ms(300, 4_000);
+    let window = usize::try_from(rng.between(1, shared.workload.window)).unwrap_or(1);
+    let mut next_line = first_unanswered.saturating_sub(rng.below(RESENT_LINES_MAX + 1)).max(1);
+    let reopen_at = now() + rng.ms(300, 4_000);
     let mut waiting: FuturesUnordered<Answer> = FuturesUnordered::new();
-    // When all is in order again it goes on as it is, so that it comes to an end.
-    while now() < ends || shared.phase.get() > Phase::Busy {
-        let known = at <= file.borrow().lines.len() as u64;
-        let may = known || shared.phase.get() < Phase::Draining;
-        if waiting.len() < window && may && (known || write(shared, &mut file.borrow_mut(), rng)) {
-            let line = file.borrow().lines.get(usize::try_from(at - 1).unwrap_or(usize::MAX)).cloned();
+    // After the fault phase, stop reopening so that all lines get a response.
+    while now() < reopen_at || shared.phase.get() > Phase::Faults {
+        let known = next_line <= file.borrow().lines.len() as u64;
+        let may_send = known || shared.phase.get() < Phase::Draining;
+        if waiting.len() < window && may_send && (known || append_line(shared, &mut file.borrow_mut(), rng)) {
+            let line = file.borrow().lines.get(usize::try_from(next_line - 1).unwrap_or(usize::MAX)).cloned();
             let Some(Line { topic, message, .. }) = line else { return };
-            match producer.send_at(at, &topic, [message]).await {
+            match producer.send_at(next_line, &topic, [message]).await {
                 Ok(sent) => waiting.push(Box::pin(async move { (sent.sequence(), sent.await) })),
                 Err(error) => {
-                    crate::trace::detail(format_args!("producer p{which} line {at}: {error}"));
+                    crate::trace::detail(format_args!(
+                        "producer p{producer_index} line {next_line}: {error}"
+                    ));
                     return;
                 }
             }
-            at += 1;
+            next_line += 1;
         }
-        let pause = if may { shared.load.publish_pause } else { IDLE };
+        let pause = if may_send { shared.workload.publish_pause } else { IDLE_INTERVAL };
         let pause = tokio::time::sleep(rng.ms(0, 2 * u64::try_from(pause.as_millis()).unwrap_or(0)));
         tokio::pin!(pause);
         loop {
             tokio::select! {
                 biased;
                 Some((number, answer)) = waiting.next(), if !waiting.is_empty() => {
-                    if !answered(shared, &mut file.borrow_mut(), which, number, answer) {
+                    if !report_response(shared, &mut file.borrow_mut(), producer_index, number, answer) {
                         return;
                     }
                 }
@@ -123,16 +132,16 @@ async fn life(shared: &Shared, which: u64, producer: &Producer, rng: &mut Rng) {
     }
 }
 
-/// Adds a line, if there is a topic for it.
-fn write(shared: &Shared, file: &mut File, rng: &mut Rng) -> bool {
+/// Appends a new line to the file. Returns `false` if no topic exists yet.
+fn append_line(shared: &Shared, file: &mut InputFile, rng: &mut Rng) -> bool {
     let topics = shared.topics.borrow();
     let Some((topic, name)) = rng.pick(&(0..topics.len()).collect::<Vec<_>>()).and_then(|n| topics.get(n))
     else {
         return false;
     };
     let subject = rng.pick(&SUBJECTS).unwrap_or("a");
-    let padding = usize::try_from(rng.below(shared.load.payload_bytes_max)).unwrap_or(0);
-    let sent = Sent {
+    let padding = usize::try_from(rng.below(shared.workload.payload_bytes_max)).unwrap_or(0);
+    let sent = SentMessage {
         topic: *topic,
         publisher: file.publisher,
         subject: subject.to_owned(),
@@ -141,45 +150,53 @@ fn write(shared: &Shared, file: &mut File, rng: &mut Rng) -> bool {
         marked: false,
         at: now(),
     };
-    let uid = shared.oracle.borrow_mut().sent(sent);
+    let uid = shared.oracle.borrow_mut().record_publish(sent);
     let message = Message::new(payload(uid, padding)).subject(subject);
     file.lines.push(Line { uid, topic: name.clone(), message });
-    file.open.insert(file.lines.len() as u64);
+    file.unanswered.insert(file.lines.len() as u64);
     true
 }
 
-/// Says whether the producer goes on.
-fn answered(
+/// Reports the response for a line to the oracle. Returns `false` if the producer must be reopened.
+fn report_response(
     shared: &Shared,
-    file: &mut File,
-    which: u64,
+    file: &mut InputFile,
+    producer_index: u64,
     number: u64,
     answer: Result<Receipt, PublishError>,
 ) -> bool {
     let Some(line) = usize::try_from(number - 1).ok().and_then(|at| file.lines.get(at)) else { return false };
-    crate::trace::detail(format_args!("producer p{which} line {number}, message {}: {answer:?}", line.uid.0));
+    crate::trace::detail(format_args!(
+        "producer p{producer_index} line {number}, message {}: {answer:?}",
+        line.uid.0
+    ));
     match answer {
         Ok(receipt) => {
-            file.open.remove(&number);
-            shared.oracle.borrow_mut().published(line.uid, Outcome::Confirmed { offset: receipt.offset });
+            file.unanswered.remove(&number);
+            shared
+                .oracle
+                .borrow_mut()
+                .record_outcome(line.uid, Outcome::Confirmed { offset: receipt.offset });
             true
         }
-        // The next opening takes over again.
-        Err(PublishError::Refused(refusal)) if refusal.reason == Reason::ProducerFenced && file.doubtful => {
+        // A late open request fenced this producer. Reopening takes over again.
+        Err(PublishError::Refused(refusal))
+            if refusal.reason == Reason::ProducerFenced && file.may_be_fenced =>
+        {
             false
         }
-        // It is not stored, and a repeat is told the same.
+        // The line is not stored, and a retry returns the same refusal.
         Err(PublishError::Refused(refusal))
-            if refusal.reason == Reason::BacklogFull && shared.load.limits =>
+            if refusal.reason == Reason::BacklogFull && shared.workload.backlog_limits =>
         {
-            file.open.remove(&number);
-            shared.oracle.borrow_mut().published(line.uid, Outcome::Failed);
+            file.unanswered.remove(&number);
+            shared.oracle.borrow_mut().record_outcome(line.uid, Outcome::Failed);
             true
         }
-        // Nobody else opens it, the topics that last are there, and its answers are all kept.
+        // Unexpected: no other client opens this producer, the topics exist, and the reply cache holds all results.
         Err(PublishError::Refused(_) | PublishError::Duplicate) => {
-            let what = format!("line {number} of producer p{which}: {answer:?}");
-            shared.oracle.borrow_mut().found(Violation::new("producers", what));
+            let detail = format!("line {number} of producer p{producer_index}: {answer:?}");
+            shared.oracle.borrow_mut().report(Violation::new("producers", detail));
             false
         }
         Err(_) => false,

@@ -1,4 +1,4 @@
-//! A reader: reads topics by offset through one node after the other, sometimes linearizably.
+//! A reader client: reads topics by offset, through each node in turn. Some reads are linearizable.
 
 use super::{Shared, now};
 use crate::oracle::Violation;
@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 const MESSAGES: u64 = 50;
 
-pub(super) async fn live(shared: Rc<Shared>, number: u64) {
+pub(super) async fn run(shared: Rc<Shared>, number: u64) {
     let mut rng = shared.rng("reader");
     let mut node = number;
     loop {
@@ -19,7 +19,7 @@ pub(super) async fn live(shared: Rc<Shared>, number: u64) {
         let Some((topic, name)) = topics.get(rng.index(topics.len())) else { continue };
         let Some(client) = shared.client(&mut rng, Some(node)) else { continue };
         if rng.percent(30) {
-            newest(&shared, &client, *topic, name).await;
+            check_linearizable_read(&shared, &client, *topic, name).await;
             continue;
         }
         let highest = shared.oracle.borrow().history.newest_confirmed(*topic).unwrap_or(0);
@@ -30,7 +30,7 @@ pub(super) async fn live(shared: Rc<Shared>, number: u64) {
     }
 }
 
-/// Answers the highest offset that was read, and whether the reading came to its end.
+/// Returns the highest offset read, and whether the read completed without an error.
 async fn read(
     shared: &Shared,
     client: &Client,
@@ -42,22 +42,22 @@ async fn read(
     let mut highest = None;
     while let Some(message) = reader.next().await {
         let Ok(stored) = message else { return (highest, false) };
-        shared.oracle.borrow_mut().read(topic, stored.offset, &stored.message.payload);
+        shared.oracle.borrow_mut().record_read(topic, stored.offset, &stored.message.payload);
         highest = Some(stored.offset);
     }
     (highest, true)
 }
 
-/// A linearizable read sees at least what was confirmed before it began.
-async fn newest(shared: &Shared, client: &Client, topic: u64, name: &str) {
-    let began = now();
-    let due = shared.oracle.borrow().history.newest_confirmed(topic);
+/// Checks that a linearizable read sees every message that was confirmed before the read started.
+async fn check_linearizable_read(shared: &Shared, client: &Client, topic: u64, name: &str) {
+    let started = now();
+    let confirmed = shared.oracle.borrow().history.newest_confirmed(topic);
     let options = ReadOptions { from: ReadFrom::Newest(5), limit: None, linearizable: true, key: None };
-    let (seen, whole) = read(shared, client, topic, name, options).await;
-    if whole && seen < due {
-        let what = format!(
-            "a linearizable read of {name} that began at {began:?} ended at offset {seen:?}, and {due:?} was confirmed before"
+    let (seen, complete) = read(shared, client, topic, name, options).await;
+    if complete && seen < confirmed {
+        let detail = format!(
+            "a linearizable read of {name} started at {started:?} and ended at offset {seen:?}, but {confirmed:?} was already confirmed"
         );
-        shared.oracle.borrow_mut().found(Violation::new("stale_read", what));
+        shared.oracle.borrow_mut().report(Violation::new("stale_read", detail));
     }
 }

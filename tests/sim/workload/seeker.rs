@@ -1,4 +1,5 @@
-//! Somebody who moves subscriptions, each of them his own: what is held ends, and what is sought comes again.
+//! A client that seeks subscriptions of its own. It checks that a seek ends all leases, and that the messages from the
+//! target onwards are redelivered.
 
 use super::{Phase, Shared};
 use crate::oracle::Violation;
@@ -10,36 +11,36 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const NAME: &str = "seeks";
-/// Of so many runs in a hundred.
-const RUNS: u64 = 40;
-/// A consumer to which nothing comes for so long is given up: that all goes on again is not looked at here.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Percentage of the runs that have this client.
+const RUNS_PERCENT: u64 = 40;
+/// A round ends when no message arrives for this long. Other clients check that the cluster makes progress.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn live(shared: Rc<Shared>) {
-    // A stream of its own: others draw what they would draw without it.
-    let mut rng = Rng::of(shared.seed, "seeker");
-    if !rng.percent(RUNS) {
+pub(super) async fn run(shared: Rc<Shared>) {
+    // A separate random stream, so that this client does not shift the choices of the others.
+    let mut rng = Rng::new(shared.seed, "seeker");
+    if !rng.percent(RUNS_PERCENT) {
         return;
     }
     let Some(client) = shared.client(&mut rng, None) else { return };
     for round in 0_u64.. {
         let pause = rng.ms(500, 3_000);
         shared.pause(pause).await;
-        if shared.phase.get() != Phase::Busy {
+        if shared.phase.get() != Phase::Faults {
             return;
         }
-        // A name of its own, also when the host was killed and begins anew.
+        // The time keeps names unique after this host was restarted.
         let name = format!("q{}-{round}", crate::determinism::elapsed().as_millis());
         if let Some(Err(violation)) = seek(&client, &name, &mut rng).await {
-            shared.oracle.borrow_mut().found(violation);
+            shared.oracle.borrow_mut().report(violation);
         }
         drop(client.delete_subscription(&name).await);
         drop(client.delete_topic(&name).await);
     }
 }
 
-/// A topic with some messages, of which a consumer holds a few when its subscription is moved. `None` when something failed on
-/// the way.
+/// Runs one round: publishes to a new topic, then seeks the subscription while a consumer holds some messages. Returns
+/// `None` if a fault interrupted the round.
 async fn seek(client: &Client, name: &str, rng: &mut Rng) -> Option<Result<(), Violation>> {
     let count = 5 + rng.below(60);
     let filter = rng.pick(&["#", "a.*"])?;
@@ -54,7 +55,7 @@ async fn seek(client: &Client, name: &str, rng: &mut Rng) -> Option<Result<(), V
     let mut consumer = client.consume(name, options).await.ok()?;
     let mut held: Vec<Delivery> = Vec::new();
     while (held.len() as u64) < count.min(8) {
-        held.push(timeout(PATIENCE, consumer.next()).await.ok()??.ok()?);
+        held.push(timeout(DELIVERY_TIMEOUT, consumer.next()).await.ok()??.ok()?);
     }
     let first = held.first().map(|delivery| delivery.position - delivery.offset)?;
     let acked = rng.index(4);
@@ -75,35 +76,36 @@ async fn seek(client: &Client, name: &str, rng: &mut Rng) -> Option<Result<(), V
     for delivery in held {
         let (position, attempt) = (delivery.position, delivery.attempt);
         if delivery.ack().await.is_ok() {
-            let what = format!(
-                "{name} was moved, and then position {position} was acked, held in attempt {attempt} before"
+            let detail = format!(
+                "{name}: an ack of position {position}, attempt {attempt}, succeeded after a seek ended the lease"
             );
-            return Some(Err(Violation::new(NAME, what)));
+            return Some(Err(Violation::new(NAME, detail)));
         }
     }
-    let came = again(&mut consumer, first, (count, begin), name).await;
+    let result = check_redelivery(&mut consumer, first, (count, begin), name).await;
     consumer.close().await;
-    came
+    result
 }
 
-/// Expects offsets `begin .. count` again. The first `count` positions from `first` on were delivered before the seek.
-async fn again(
+/// Checks that offsets `begin..count` are redelivered. The `count` positions from `first` were assigned before the
+/// seek.
+async fn check_redelivery(
     consumer: &mut Consumer,
     first: u64,
     (count, begin): (u64, u64),
     name: &str,
 ) -> Option<Result<(), Violation>> {
-    let mut came = BTreeSet::new();
-    while (came.len() as u64) < count - begin {
-        let delivery = timeout(PATIENCE, consumer.next()).await.ok()??.ok()?;
+    let mut redelivered = BTreeSet::new();
+    while (redelivered.len() as u64) < count - begin {
+        let delivery = timeout(DELIVERY_TIMEOUT, consumer.next()).await.ok()??.ok()?;
         let (position, offset) = (delivery.position - first, delivery.offset);
         if position >= count {
             if offset < begin || position != count + (offset - begin) {
-                let what =
-                    format!("{name} was moved to {begin} of {count}, and offset {offset} is at {position}");
-                return Some(Err(Violation::new(NAME, what)));
+                let detail =
+                    format!("{name}: after a seek to {begin} of {count}, offset {offset} is at {position}");
+                return Some(Err(Violation::new(NAME, detail)));
             }
-            came.insert(offset);
+            redelivered.insert(offset);
             drop(delivery.ack());
         }
     }

@@ -1,13 +1,15 @@
-//! A namespace with several shards, in some seeds: a topic that is spread over them and one that is not, a subscription whose
-//! consumers share the keys, and one whose workers publish what comes of a message beside its ack.
+//! The workload of a namespace with several shards, which only some seeds have.
 //!
-//! To the oracle each shard has a topic and a subscription of its own, called `name@shard`: offsets and positions are counted
-//! there, and so is order kept. So everything that holds elsewhere holds for them.
+//! It has a topic that is spread over the shards by key and one that is not. One subscription is key-shared. The
+//! consumers of the other are *workers*, which publish a result in the same commit as each ack.
+//!
+//! Offsets, positions and order are per shard, so the oracle sees a separate topic or subscription for each shard,
+//! named `name@shard`. All of its usual checks then apply.
 
-use super::admin::{config, until_done};
-use super::publisher::{TIMEOUT, answered};
+use super::admin::{retry_until_ok, topic_config};
+use super::publisher::{TIMEOUT, report_outcome};
 use super::{Phase, Shared, now};
-use crate::oracle::{Arrival, Outcome, Sent, Uid, Verdict, payload};
+use crate::oracle::{MessageUid, ObservedDelivery, Outcome, SentMessage, Verdict, payload};
 use crate::rng::Rng;
 use futures::future::LocalBoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -19,141 +21,143 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const NAMESPACE: &str = "sharded";
-/// Spread by key.
+/// The topic that is spread over the shards by key.
 const SPREAD: &str = "many";
-/// All of it on one shard.
-const HOMED: &str = "hmany";
-/// Where workers publish what comes of a message, under its key.
+/// The topic that is stored entirely on its home shard.
+const SINGLE_SHARD: &str = "hmany";
+/// The topic to which workers publish their results, with the key of the input message.
 const RESULTS: &str = "rmany";
-/// Keys stick to its consumers.
-const KEYED: &str = "kmany";
-/// Its consumers are the workers.
+/// The key-shared subscription.
+const KEY_SHARED: &str = "kmany";
+/// The subscription of the workers.
 const WORK: &str = "wmany";
 const LEASE: Duration = Duration::from_secs(30 * 60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const KEYS: u64 = 12;
 
-/// What is there, as the oracle numbers it: of each by shard.
+/// The Raft groups of the namespace, and the oracle's numbers for its topics and subscriptions. Each vector is indexed
+/// by shard.
 #[derive(Clone)]
-pub(crate) struct Sharded {
+pub(crate) struct ShardedNamespace {
     shards: Shards,
     groups: Vec<u64>,
     spread: Vec<u64>,
-    homed: (u32, u64),
+    single_shard: (u32, u64),
     results: Vec<u64>,
     keyed: Vec<u64>,
     work: Vec<u64>,
 }
 
-impl Sharded {
-    fn of(numbers: &[u64], shard: u32) -> u64 {
+impl ShardedNamespace {
+    fn for_shard(numbers: &[u64], shard: u32) -> u64 {
         numbers.get(shard as usize).copied().unwrap_or_default()
     }
 }
 
-/// The name by which the oracle knows what is on a shard.
-fn on(name: &str, shard: u32) -> String {
+/// The oracle's name for the part of a topic or subscription on one shard.
+fn oracle_name(name: &str, shard: u32) -> String {
     format!("{name}@{shard}")
 }
 
-/// One host's part.
-pub(super) async fn live(shared: Rc<Shared>, host: u64) {
-    let mut rng = Rng::of(shared.seed, &format!("sharded {host} {}", now().as_millis()));
+/// Runs one host's clients of the sharded namespace.
+pub(super) async fn run(shared: Rc<Shared>, host: u64) {
+    let mut rng = Rng::new(shared.seed, &format!("sharded {host} {}", now().as_millis()));
     let Some(client) = shared.client(&mut rng, None) else { return };
     let client = client.namespace(NAMESPACE);
     if host == 0 && shared.sharded.borrow().is_none() {
-        let there = set_up(&shared, &client).await;
-        *shared.sharded.borrow_mut() = Some(there);
+        let layout = set_up(&shared, &client).await;
+        *shared.sharded.borrow_mut() = Some(layout);
     }
-    let there = loop {
+    let layout = loop {
         let known = shared.sharded.borrow().clone();
         match known {
-            Some(there) => break Rc::new(there),
-            None => shared.pause(LOOK_EVERY).await,
+            Some(layout) => break Rc::new(layout),
+            None => shared.pause(POLL_INTERVAL).await,
         }
     };
-    for (name, workers) in [(KEYED, false), (KEYED, false), (WORK, true)] {
-        let (shared, there) = (Rc::clone(&shared), Rc::clone(&there));
-        let mut own = Rng::of(rng.next(), name);
-        let Some(client) = shared.client(&mut own, None) else { return };
+    for (name, workers) in [(KEY_SHARED, false), (KEY_SHARED, false), (WORK, true)] {
+        let (shared, layout) = (Rc::clone(&shared), Rc::clone(&layout));
+        let mut consumer_rng = Rng::new(rng.next(), name);
+        let Some(client) = shared.client(&mut consumer_rng, None) else { return };
         tokio::task::spawn_local(consume(
             shared,
-            there,
+            layout,
             client.namespace(NAMESPACE),
             (name, workers),
             host,
-            own,
+            consumer_rng,
         ));
     }
-    tokio::task::spawn_local(read(Rc::clone(&shared), Rc::clone(&there), client.clone()));
-    publish(&shared, &there, &client, host, &mut rng).await;
+    tokio::task::spawn_local(read(Rc::clone(&shared), Rc::clone(&layout), client.clone()));
+    publish(&shared, &layout, &client, host, &mut rng).await;
 }
 
-/// Begun again by a host that died it makes the same.
-async fn set_up(shared: &Shared, client: &Client) -> Sharded {
-    let count = shared.load.shards;
-    until_done(async || client.create_namespace(NAMESPACE, count).await.map(drop)).await;
+/// Creates the namespace with its topics and subscriptions. Safe to repeat after a crash of this host.
+async fn set_up(shared: &Shared, client: &Client) -> ShardedNamespace {
+    let count = shared.workload.shards;
+    retry_until_ok(async || client.create_namespace(NAMESPACE, count).await.map(drop)).await;
     let groups = loop {
         match client.namespaces().await {
             Ok(all) if all.iter().any(|namespace| namespace.name == NAMESPACE) => {
                 break all.into_iter().find(|n| n.name == NAMESPACE).map(|n| n.groups).unwrap_or_default();
             }
-            _ => tokio::time::sleep(LOOK_EVERY).await,
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
-    let spread = v1::TopicConfig { spread_by_key: true, ..config() };
-    for (topic, config) in [(SPREAD, &spread), (RESULTS, &spread), (HOMED, &config())] {
-        until_done(async || client.create_topic(topic, config.clone()).await).await;
+    let spread = v1::TopicConfig { spread_by_key: true, ..topic_config() };
+    for (topic, config) in [(SPREAD, &spread), (RESULTS, &spread), (SINGLE_SHARD, &topic_config())] {
+        retry_until_ok(async || client.create_topic(topic, config.clone()).await).await;
     }
     let keyed = v1::SubscriptionConfig { kind: v1::SubscriptionKind::KeyShared.into(), ..Default::default() };
-    let bindings = [(SPREAD, "#"), (HOMED, "#")];
-    until_done(async || client.create_subscription(KEYED, keyed.clone(), &bindings).await).await;
+    let bindings = [(SPREAD, "#"), (SINGLE_SHARD, "#")];
+    retry_until_ok(async || client.create_subscription(KEY_SHARED, keyed.clone(), &bindings).await).await;
     let work = v1::SubscriptionConfig::default();
-    until_done(async || client.create_subscription(WORK, work.clone(), &[(SPREAD, "#")]).await).await;
+    retry_until_ok(async || client.create_subscription(WORK, work.clone(), &[(SPREAD, "#")]).await).await;
     let shards = Shards::new(count).unwrap_or(Shards::ONE);
     let history = &mut shared.oracle.borrow_mut().history;
-    let mut topics = |name: &str| shards.numbers().map(|s| history.topic(&on(name, s))).collect::<Vec<u64>>();
+    let mut topics =
+        |name: &str| shards.numbers().map(|s| history.add_topic(&oracle_name(name, s))).collect::<Vec<u64>>();
     let (spread, results) = (topics(SPREAD), topics(RESULTS));
-    let home = shards.home_of(HOMED);
-    let homed = (home, history.topic(&on(HOMED, home)));
+    let home = shards.home_shard(SINGLE_SHARD);
+    let single_shard = (home, history.add_topic(&oracle_name(SINGLE_SHARD, home)));
     let mut subscriptions = |name: &str, is_keyed: bool| {
         let of_shard = |shard: u32| {
-            let also = (is_keyed && shard == home).then_some(homed.1);
-            let bound = [Sharded::of(&spread, shard)].into_iter().chain(also);
+            let also = (is_keyed && shard == home).then_some(single_shard.1);
+            let bound = [ShardedNamespace::for_shard(&spread, shard)].into_iter().chain(also);
             let bindings = bound.map(|topic| (topic, "#".to_owned())).collect();
-            let number = history.subscription(&on(name, shard), bindings);
+            let number = history.add_subscription(&oracle_name(name, shard), bindings);
             if let Some(subscription) = history.subscriptions.get_mut(&number) {
-                (subscription.bound, subscription.lease_timeout) = (Some(now()), LEASE);
-                (subscription.keyed, subscription.orderly) = (is_keyed, !is_keyed);
-                subscription.results = (!is_keyed).then(|| Sharded::of(&results, shard));
+                (subscription.bound_at, subscription.lease_timeout) = (Some(now()), LEASE);
+                (subscription.key_shared, subscription.in_order) = (is_keyed, !is_keyed);
+                subscription.results = (!is_keyed).then(|| ShardedNamespace::for_shard(&results, shard));
             }
             number
         };
         shards.numbers().map(of_shard).collect::<Vec<u64>>()
     };
-    let (keyed, work) = (subscriptions(KEYED, true), subscriptions(WORK, false));
-    Sharded { shards, groups, spread, homed, results, keyed, work }
+    let (keyed, work) = (subscriptions(KEY_SHARED, true), subscriptions(WORK, false));
+    ShardedNamespace { shards, groups, spread, single_shard, results, keyed, work }
 }
 
-/// Publishes to both topics.
-async fn publish(shared: &Shared, there: &Sharded, client: &Client, host: u64, rng: &mut Rng) {
+/// Publishes to the spread topic and to the single-shard topic.
+async fn publish(shared: &Shared, layout: &ShardedNamespace, client: &Client, host: u64, rng: &mut Rng) {
     let publisher = client.publisher(PublisherOptions { timeout: TIMEOUT, ..Default::default() });
     let number = rng.next();
     shared.publishers.borrow_mut().push((host, number));
     let mut waiting = FuturesUnordered::new();
     loop {
-        let room = waiting.len() < 16 && shared.phase.get() < Phase::Draining;
-        if room {
+        let can_send = waiting.len() < 16 && shared.phase.get() < Phase::Draining;
+        if can_send {
             let key = rng.below(KEYS);
             let (name, topic) = match rng.percent(25) {
-                true => (HOMED, there.homed.1),
-                false => (SPREAD, Sharded::of(&there.spread, shard_of(there, key))),
+                true => (SINGLE_SHARD, layout.single_shard.1),
+                false => (SPREAD, ShardedNamespace::for_shard(&layout.spread, shard_of(layout, key))),
             };
-            let uid = shared.oracle.borrow_mut().sent(sent(topic, number, key));
+            let uid = shared.oracle.borrow_mut().record_publish(sent(topic, number, key));
             let message = Message::new(payload(uid, 8)).key(key_text(key));
             match publisher.send(name, message).await {
                 Ok(confirmation) => waiting.push(async move { (uid, confirmation.await) }),
-                Err(error) => answered(shared, uid, Err(error)),
+                Err(error) => report_outcome(shared, uid, Err(error)),
             }
         }
         let pause = tokio::time::sleep(rng.ms(5, 60));
@@ -161,30 +165,30 @@ async fn publish(shared: &Shared, there: &Sharded, client: &Client, host: u64, r
         loop {
             tokio::select! {
                 biased;
-                Some((uid, answer)) = waiting.next(), if !waiting.is_empty() => answered(shared, uid, answer),
+                Some((uid, answer)) = waiting.next(), if !waiting.is_empty() => report_outcome(shared, uid, answer),
                 () = &mut pause => break,
             }
         }
     }
 }
 
-fn sent(topic: u64, publisher: u64, key: u64) -> Sent {
+fn sent(topic: u64, publisher: u64, key: u64) -> SentMessage {
     let (subject, scheduled, marked) = (String::new(), false, false);
-    Sent { topic, publisher, subject, key: Some(key), scheduled, marked, at: now() }
+    SentMessage { topic, publisher, subject, key: Some(key), scheduled, marked, at: now() }
 }
 
 fn key_text(key: u64) -> String {
     format!("k{key}")
 }
 
-fn shard_of(there: &Sharded, key: u64) -> u32 {
-    there.shards.of_key(key_text(key).as_bytes()).unwrap_or_default()
+fn shard_of(layout: &ShardedNamespace, key: u64) -> u32 {
+    layout.shards.shard_for_key(key_text(key).as_bytes()).unwrap_or_default()
 }
 
-/// Attaches again and again; some consumers leave in the middle.
+/// Attaches a consumer, and attaches a new one whenever it fails or leaves.
 async fn consume(
     shared: Rc<Shared>,
-    there: Rc<Sharded>,
+    layout: Rc<ShardedNamespace>,
     client: Client,
     (name, workers): (&'static str, bool),
     host: u64,
@@ -194,28 +198,28 @@ async fn consume(
     let number = rng.next();
     shared.publishers.borrow_mut().push((host, number));
     let worker = workers.then(|| (client.publisher(options), number));
-    let numbers = if workers { &there.work } else { &there.keyed };
+    let numbers = if workers { &layout.work } else { &layout.keyed };
     loop {
-        numbers.iter().for_each(|number| shared.oracle.borrow_mut().consumes(*number));
+        numbers.iter().for_each(|number| shared.oracle.borrow_mut().record_consumer(*number));
         let credit = rng.pick(&[3, 20, 100]).unwrap_or(20);
         let options = ConsumerOptions { credit, ..ConsumerOptions::default() };
         if let Ok(consumer) = client.consume(name, options).await {
-            attached(&shared, &there, consumer, worker.as_ref(), &mut rng).await;
+            process_deliveries(&shared, &layout, consumer, worker.as_ref(), &mut rng).await;
         }
         let pause = rng.ms(10, 300);
         shared.pause(pause).await;
     }
 }
 
-async fn attached(
+async fn process_deliveries(
     shared: &Shared,
-    there: &Sharded,
+    layout: &ShardedNamespace,
     mut consumer: Consumer,
     worker: Option<&(Publisher, u64)>,
     rng: &mut Rng,
 ) {
     let attachments: Vec<_> = consumer.attachments().collect();
-    let numbers = if worker.is_some() { &there.work } else { &there.keyed };
+    let numbers = if worker.is_some() { &layout.work } else { &layout.keyed };
     let mut settling: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
     loop {
         let delivery = tokio::select! {
@@ -227,31 +231,32 @@ async fn attached(
             },
         };
         let shard = delivery.shard();
-        let who = attachments.get(shard as usize).map(|a| a.borrow().consumer.clone()).unwrap_or_default();
-        let subscription = Sharded::of(numbers, shard);
-        let group = Sharded::of(&there.groups, shard);
-        shared.oracle.borrow_mut().arrived(&Arrival {
+        let consumer_id =
+            attachments.get(shard as usize).map(|a| a.borrow().consumer.clone()).unwrap_or_default();
+        let subscription = ShardedNamespace::for_shard(numbers, shard);
+        let group = ShardedNamespace::for_shard(&layout.groups, shard);
+        shared.oracle.borrow_mut().record_delivery(&ObservedDelivery {
             subscription,
-            consumer: format!("{group}:{who}"),
+            consumer: format!("{group}:{consumer_id}"),
             position: delivery.position,
             attempt: delivery.attempt,
-            topic: on(&delivery.topic, shard),
+            topic: oracle_name(&delivery.topic, shard),
             offset: delivery.offset,
             payload: delivery.message.payload.to_vec(),
             headers: Vec::new(),
         });
-        let busy = shared.phase.get() == Phase::Busy;
+        let in_fault_phase = shared.phase.get() == Phase::Faults;
         match worker {
             Some((publisher, number)) => {
-                settling.push(commit(shared, there, (publisher, *number), delivery).await);
+                settling.push(commit(shared, layout, (publisher, *number), delivery).await);
             }
             None => {
-                let verdict = if busy && rng.percent(8) { Verdict::Nack } else { Verdict::Ack };
+                let verdict = if in_fault_phase && rng.percent(8) { Verdict::Nack } else { Verdict::Ack };
                 settling.push(Box::pin(settle(shared, subscription, delivery, verdict)));
             }
         }
-        if busy && rng.percent(1) {
-            // Dropped: what is held goes back.
+        if in_fault_phase && rng.percent(1) {
+            // Dropping the consumer requeues its unsettled messages.
             return;
         }
     }
@@ -261,40 +266,44 @@ async fn settle(shared: &Shared, subscription: u64, delivery: Delivery, verdict:
     let settling = if verdict == Verdict::Ack { delivery.ack() } else { delivery.nack() };
     if settling.await.is_ok() {
         let (position, attempt) = (delivery.position, delivery.attempt);
-        shared.oracle.borrow_mut().settled(subscription, position, attempt, verdict);
+        shared.oracle.borrow_mut().record_settlement(subscription, position, attempt, verdict);
     }
 }
 
-/// What comes of a message has its key, and so its shard: it can be one step with the ack. Now and then one that belongs elsewhere is
-/// tried first, which must be refused.
+/// Commits the ack together with a result. The result has the same key and therefore the same shard. For some messages,
+/// first tries a result for another shard, which must be refused.
 async fn commit<'a>(
     shared: &'a Shared,
-    there: &'a Sharded,
+    layout: &'a ShardedNamespace,
     (publisher, number): (&Publisher, u64),
     delivery: Delivery,
 ) -> LocalBoxFuture<'a, ()> {
     let shard = delivery.shard();
-    let own = delivery.message.key.clone();
-    let key = (0..KEYS).find(|key| key_text(*key).as_bytes() == own).unwrap_or_default();
-    let uid = shared.oracle.borrow_mut().sent(sent(Sharded::of(&there.results, shard), number, key));
-    let open = Open(shared, uid);
+    let input_key = delivery.message.key.clone();
+    let key = (0..KEYS).find(|key| key_text(*key).as_bytes() == input_key).unwrap_or_default();
+    let uid = shared.oracle.borrow_mut().record_publish(sent(
+        ShardedNamespace::for_shard(&layout.results, shard),
+        number,
+        key,
+    ));
+    let pending = PendingCommit(shared, uid);
     if delivery.position.is_multiple_of(16)
-        && let Some(other) = (0..KEYS).find(|key| shard_of(there, *key) != shard)
+        && let Some(other) = (0..KEYS).find(|key| shard_of(layout, *key) != shard)
     {
-        let strange = Message::new("elsewhere").key(key_text(other));
-        let refused = publisher.send_commit(Commit::new().ack(&delivery).publish(RESULTS, strange)).await;
+        let cross_shard = Message::new("elsewhere").key(key_text(other));
+        let refused = publisher.send_commit(Commit::new().ack(&delivery).publish(RESULTS, cross_shard)).await;
         let is_wrong = match &refused {
             Err(PublishError::Refused(refusal)) => refusal.reason != Reason::CrossShard,
-            // Nobody said in time which topics are spread.
+            // The client did not learn in time which topics are spread.
             Err(PublishError::NotSent { .. }) => false,
             Err(_) | Ok(_) => true,
         };
         if is_wrong {
-            let what = format!("a commit across shards was answered {refused:?}");
-            shared.oracle.borrow_mut().found(crate::oracle::Violation::new("cross_shard", what));
+            let detail = format!("a cross-shard commit returned {refused:?}");
+            shared.oracle.borrow_mut().report(crate::oracle::Violation::new("cross_shard", detail));
         }
     }
-    let message = Message::new(payload(uid, 8)).key(own);
+    let message = Message::new(payload(uid, 8)).key(input_key);
     let committed = publisher.send_commit(Commit::new().ack(&delivery).publish(RESULTS, message)).await;
     Box::pin(async move {
         let answer = match committed {
@@ -302,43 +311,48 @@ async fn commit<'a>(
             Err(error) => Err(error),
         };
         let (position, attempt) = (delivery.position, delivery.attempt);
-        let subscription = Sharded::of(&there.work, shard);
+        let subscription = ShardedNamespace::for_shard(&layout.work, shard);
         match answer {
             Ok(receipts) => {
-                answered(shared, open.1, receipts.first().copied().ok_or(PublishError::Closed));
-                shared.oracle.borrow_mut().settled(subscription, position, attempt, Verdict::Ack);
+                report_outcome(shared, pending.1, receipts.first().copied().ok_or(PublishError::Closed));
+                shared.oracle.borrow_mut().record_settlement(subscription, position, attempt, Verdict::Ack);
             }
             Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => {
-                shared.oracle.borrow_mut().published(open.1, Outcome::Failed);
+                shared.oracle.borrow_mut().record_outcome(pending.1, Outcome::Failed);
             }
             Err(error) => {
-                answered(shared, open.1, Err(error));
+                report_outcome(shared, pending.1, Err(error));
                 if delivery.nack().await.is_ok() {
-                    shared.oracle.borrow_mut().settled(subscription, position, attempt, Verdict::Nack);
+                    shared.oracle.borrow_mut().record_settlement(
+                        subscription,
+                        position,
+                        attempt,
+                        Verdict::Nack,
+                    );
                 }
             }
         }
     })
 }
 
-/// A commit whose outcome is waited for. A consumer that leaves waits no longer.
-struct Open<'a>(&'a Shared, Uid);
+/// Marks the outcome of a commit as unknown if its consumer leaves before the response arrives.
+struct PendingCommit<'a>(&'a Shared, MessageUid);
 
-impl Drop for Open<'_> {
+impl Drop for PendingCommit<'_> {
     fn drop(&mut self) {
-        self.0.oracle.borrow_mut().history.give_up(self.1);
+        self.0.oracle.borrow_mut().history.mark_unknown(self.1);
     }
 }
 
-/// Reads the spread topic on all shards, now and then.
-async fn read(shared: Rc<Shared>, there: Rc<Sharded>, client: Client) {
+/// Periodically reads the spread topic on all shards.
+async fn read(shared: Rc<Shared>, layout: Rc<ShardedNamespace>, client: Client) {
     loop {
         shared.pause(Duration::from_millis(1_500)).await;
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let mut reader = client.read(SPREAD, ReadOptions::default());
         while let Some(Ok(stored)) = reader.next().await {
-            let topic = Sharded::of(&there.spread, stored.shard);
-            shared.oracle.borrow_mut().read(topic, stored.offset, &stored.message.payload);
+            let topic = ShardedNamespace::for_shard(&layout.spread, stored.shard);
+            shared.oracle.borrow_mut().record_read(topic, stored.offset, &stored.message.payload);
         }
     }
 }

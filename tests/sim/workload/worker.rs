@@ -1,8 +1,8 @@
-//! A worker: what comes of a message is published, and the message acked, in one commit.
+//! A worker: a consumer that acks each message and publishes a result for it in one commit.
 
-use super::publisher::{TIMEOUT, answered};
+use super::publisher::{TIMEOUT, report_outcome};
 use super::{Shared, now};
-use crate::oracle::{Outcome, Sent, Uid, Verdict, payload};
+use crate::oracle::{MessageUid, Outcome, SentMessage, Verdict, payload};
 use crate::rng::Rng;
 use futures::future::LocalBoxFuture;
 use quorate_client::{
@@ -10,20 +10,20 @@ use quorate_client::{
 };
 use std::time::Duration;
 
-/// Longer than any outage: a session that ends leaves a commit unknown.
+/// Longer than any outage, because an expired session would leave the outcome of a commit unknown.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a consumer needs to commit.
+/// The publisher through which a consumer commits its acks and results.
 pub(super) struct Worker {
     publisher: Publisher,
-    /// As the oracle numbers it.
+    /// The oracle's number for the publisher.
     number: u64,
-    /// Where the results go.
+    /// Number and name of the results topic.
     results: (u64, String),
 }
 
 impl Worker {
-    /// Publishes results to this topic.
+    /// Creates a worker that publishes to the topic `results`.
     pub(super) fn new(
         shared: &Shared,
         client: &Client,
@@ -38,8 +38,9 @@ impl Worker {
         Self { publisher: client.publisher(options), number, results }
     }
 
-    /// Puts a commit in line; the future that comes of it settles the delivery. What is not done, or not known to be, is given
-    /// back, and comes again if it was not done.
+    /// Queues a commit that acks the delivery and publishes a result. The returned future waits for the response. If
+    /// the commit fails or its outcome is unknown, the future nacks the delivery, so the message is redelivered unless
+    /// the commit was applied.
     pub(super) async fn commit<'a>(
         &self,
         shared: &'a Shared,
@@ -47,7 +48,7 @@ impl Worker {
         delivery: Delivery,
     ) -> LocalBoxFuture<'a, ()> {
         let (topic, name) = &self.results;
-        let sent = Sent {
+        let sent = SentMessage {
             topic: *topic,
             publisher: self.number,
             subject: String::new(),
@@ -56,8 +57,8 @@ impl Worker {
             marked: false,
             at: now(),
         };
-        let uid = shared.oracle.borrow_mut().sent(sent);
-        let open = Open(shared, uid);
+        let uid = shared.oracle.borrow_mut().record_publish(sent);
+        let pending = PendingCommit(shared, uid);
         let commit = Commit::new().ack(&delivery).publish(name.as_str(), Message::new(payload(uid, 8)));
         let sent = self.publisher.send_commit(commit).await;
         Box::pin(async move {
@@ -65,16 +66,16 @@ impl Worker {
                 Ok(confirmation) => confirmation.await,
                 Err(error) => Err(error),
             };
-            open.answered(subscription, &delivery, answer).await;
+            pending.report_response(subscription, &delivery, answer).await;
         })
     }
 }
 
-/// A commit whose outcome is waited for. A consumer that leaves waits no longer.
-struct Open<'a>(&'a Shared, Uid);
+/// A commit that is waiting for its response. If the consumer leaves first, dropping this marks the outcome as unknown.
+struct PendingCommit<'a>(&'a Shared, MessageUid);
 
-impl Open<'_> {
-    async fn answered(
+impl PendingCommit<'_> {
+    async fn report_response(
         &self,
         subscription: u64,
         delivery: &Delivery,
@@ -83,7 +84,7 @@ impl Open<'_> {
         let Self(shared, uid) = *self;
         let (position, attempt) = (delivery.position, delivery.attempt);
         let settled = |verdict| {
-            shared.oracle.borrow_mut().settled(subscription, position, attempt, verdict);
+            shared.oracle.borrow_mut().record_settlement(subscription, position, attempt, verdict);
         };
         crate::trace::detail(format_args!(
             "s{subscription} position {position} attempt {attempt} is committed with message {}: {answer:?}",
@@ -91,14 +92,14 @@ impl Open<'_> {
         ));
         match answer {
             Ok(receipts) => {
-                answered(shared, uid, receipts.first().copied().ok_or(PublishError::Closed));
+                report_outcome(shared, uid, receipts.first().copied().ok_or(PublishError::Closed));
                 settled(Verdict::Ack);
             }
             Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => {
-                shared.oracle.borrow_mut().published(uid, Outcome::Failed);
+                shared.oracle.borrow_mut().record_outcome(uid, Outcome::Failed);
             }
             Err(error) => {
-                answered(shared, uid, Err(error));
+                report_outcome(shared, uid, Err(error));
                 if delivery.nack().await.is_ok() {
                     settled(Verdict::Nack);
                 }
@@ -107,8 +108,8 @@ impl Open<'_> {
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for PendingCommit<'_> {
     fn drop(&mut self) {
-        self.0.oracle.borrow_mut().history.give_up(self.1);
+        self.0.oracle.borrow_mut().history.mark_unknown(self.1);
     }
 }

@@ -1,13 +1,13 @@
-//! `--against PATH`: whether one Quorate program is slower than another.
+//! `--against PATH`: checks whether one Quorate binary is slower than another.
 //!
 //! The *candidate* (`--quorate`) and the *baseline* (`--against`) each run a cluster, at the same time. Every workload
 //! measures one cluster and then the other, and the next round swaps the two, so that a machine that slows down affects
-//! both programs alike.
+//! both binaries equally.
 //!
 //! For each workload, the medians over all rounds give a ratio. A ratio below [`RATIO_MIN`] can be noise, so these workloads
 //! are measured in a second set of rounds. Only a workload that is below the limit in both sets counts as slower.
 
-use crate::brokers::{Broker, Programs};
+use crate::brokers::{Binaries, Broker};
 use crate::measure;
 use crate::report::thousands;
 use crate::results::{Measurement, Results};
@@ -25,7 +25,7 @@ const ROUNDS_MIN: u32 = 5;
 /// Measured unless `--workloads` selects others: publishing, delivery and latency, in about a minute each.
 pub(crate) const WORKLOADS: &str = "w1,w64,w4096,16k,e2e,fan5,fan50,topics,open1k,open5k";
 
-/// Both programs under all workloads.
+/// The results of both binaries under all workloads.
 #[derive(Debug)]
 pub(crate) struct Comparison {
     rows: Vec<Row>,
@@ -37,17 +37,17 @@ pub(crate) struct Comparison {
 /// Compares the candidate with the baseline, and repeats the workloads that may be slower.
 pub(crate) async fn compare(
     rounds: u32,
-    programs: &Programs,
+    binaries: &Binaries,
     directory: &Path,
     workloads: &[Workload],
 ) -> Result<Comparison> {
-    let mut results = measure_set(rounds, programs, directory, workloads).await?;
-    let mut rows = judge(workloads, &results, rounds, Set::First);
+    let mut results = measure_set(rounds, binaries, directory, workloads).await?;
+    let mut rows = compute_verdicts(workloads, &results, rounds, Set::First);
     let suspects = suspects(workloads, &rows);
     if !suspects.is_empty() {
         eprintln!("{} of {} workloads may be slower: measuring them again", suspects.len(), workloads.len());
-        let repeated = measure_set(rounds, programs, directory, &suspects).await?;
-        rows.extend(judge(&suspects, &repeated, rounds, Set::Repeat));
+        let repeated = measure_set(rounds, binaries, directory, &suspects).await?;
+        rows.extend(compute_verdicts(&suspects, &repeated, rounds, Set::Repeat));
         results.measurements.extend(repeated.measurements);
     }
     let measurements_expected = (workloads.len() + suspects.len()) * 2 * rounds as usize;
@@ -70,22 +70,22 @@ impl Comparison {
 /// Measures all rounds of some workloads.
 async fn measure_set(
     rounds: u32,
-    programs: &Programs,
+    binaries: &Binaries,
     directory: &Path,
     workloads: &[Workload],
 ) -> Result<Results> {
     let mut results = Results::default();
     for round in 1..=rounds {
-        let measured = |measurement: Measurement| {
-            eprintln!("{round}/{rounds} {}", measurement.line());
+        let on_measurement = |measurement: Measurement| {
+            eprintln!("{round}/{rounds} {}", measurement.summary_line());
             results.add(measurement);
         };
-        measure::round(&order(round), programs, directory, workloads, measured).await?;
+        measure::run_round(&order(round), binaries, directory, workloads, on_measurement).await?;
     }
     Ok(results)
 }
 
-/// Which program each workload measures first in a round.
+/// The order in which the two binaries are measured in a round.
 fn order(round: u32) -> [Broker; 2] {
     if round.is_multiple_of(2) {
         [Broker::Quorate, Broker::QuorateBaseline]
@@ -94,7 +94,7 @@ fn order(round: u32) -> [Broker; 2] {
     }
 }
 
-/// The figure that decides about a workload.
+/// The metric by which a workload is judged.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Metric {
     /// Messages per second: delivered ones if the workload has consumers, else confirmed ones.
@@ -187,8 +187,8 @@ struct Row {
     verdict: Verdict,
 }
 
-/// One row for each workload that both programs completed at least once.
-fn judge(workloads: &[Workload], results: &Results, rounds: u32, set: Set) -> Vec<Row> {
+/// Returns one row for each workload that both binaries completed at least once.
+fn compute_verdicts(workloads: &[Workload], results: &Results, rounds: u32, set: Set) -> Vec<Row> {
     let row = |workload: &Workload| {
         let metric = Metric::of(workload);
         let median = |broker| Some(results.spread(broker, workload.name, |m| Some(metric.read(m)))?.median);
@@ -209,7 +209,7 @@ fn suspects(workloads: &[Workload], rows: &[Row]) -> Vec<Workload> {
     workloads.iter().filter(is_suspect).cloned().collect()
 }
 
-/// A table for the terminal.
+/// Formats the comparison as a table for the terminal.
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let head = ["workload", "", "baseline", "candidate", "ratio", "verdict"];
@@ -220,7 +220,7 @@ impl fmt::Display for Comparison {
             let [baseline, candidate] = [row.baseline, row.candidate].map(|median| row.metric.format(median));
             writeln!(f, "{workload:<8} {title:<33} {baseline:>11} {candidate:>11} {ratio:>6.3}  {verdict}")?;
         }
-        write!(f, "\nFigures are medians over the rounds. Below 1 the candidate is slower, for latency too.")
+        write!(f, "\nValues are medians over the rounds. A ratio below 1 means that the candidate is slower.")
     }
 }
 
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn each_program_is_first_in_every_other_round() {
+    fn each_binary_is_first_in_every_other_round() {
         let first: Vec<Broker> = (1..=4).map(|round| order(round)[0]).collect();
         let (baseline, candidate) = (Broker::QuorateBaseline, Broker::Quorate);
         assert_eq!(first, [baseline, candidate, baseline, candidate]);

@@ -1,12 +1,12 @@
-//! Published while no consumer is there, then drained by one that finds it cold: how fast, what memory it takes, and what
-//! becomes of the disk.
+//! The backlog benchmark: publishes without a consumer, then attaches one consumer that drains the backlog. Measures
+//! both rates, peak memory, disk usage, and how soon the disk space is reclaimed.
 
-use crate::brokers::{Broker, Programs, Running};
+use crate::brokers::{Binaries, Broker, Cluster};
 use crate::disk;
-use crate::measure::command;
+use crate::measure::command_line;
 use anyhow::{Context, Result};
 use quorate_bench::{
-    Floor, JetStream, Load, Quorate, RabbitMq, RabbitMqKind, Report, Stage, Target, Until, run,
+    Floor, JetStream, Load, Quorate, RabbitMq, RabbitMqKind, Report, StageStats, StopCondition, Target, run,
 };
 use quorate_client::{Client, ClientOptions};
 use serde::{Deserialize, Serialize};
@@ -14,19 +14,20 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Memory and disk are looked at so often: seldom enough to cost nothing.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often memory and disk usage are sampled. Rare enough not to affect the measurement.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The disk is given so long to come back: twice what is hoped for.
-pub(crate) const BACK_PATIENCE: Duration = Duration::from_secs(120);
+/// How long to wait for the disk space to be reclaimed: twice the target.
+pub(crate) const RECLAIM_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// It is back when no more than this part of what was added is left: logs end in segments that are not full.
-const LEFT: u64 = 10;
+/// Disk space counts as reclaimed when at most a tenth of the growth remains. Some always remains, because a log ends
+/// in a partly filled segment.
+const RECLAIMED_DIVISOR: u64 = 10;
 
-/// As one consumer with a window of 4,096 needs it.
+/// Enough credit for one consumer to keep up with a window of 4,096.
 const CREDIT: u32 = 10_000;
 
-/// What to do.
+/// The parameters of the backlog benchmark.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) messages: u64,
@@ -34,42 +35,42 @@ pub(crate) struct Plan {
     pub(crate) window: u32,
 }
 
-/// One backlog of one broker.
+/// The result of one backlog benchmark of one broker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Backlog {
+pub(crate) struct BacklogResult {
     pub(crate) command: String,
     pub(crate) broker: Broker,
     pub(crate) messages: u64,
     pub(crate) message_bytes: usize,
-    pub(crate) ingest: Stage,
-    pub(crate) drain: Option<Stage>,
-    /// Of the largest node, at most.
+    pub(crate) ingest: StageStats,
+    pub(crate) drain: Option<StageStats>,
+    /// The peak resident memory of any single node.
     pub(crate) memory_bytes_max: f64,
-    pub(crate) disk: Disk,
+    pub(crate) disk: DiskUsage,
 }
 
-/// What the data of all nodes takes of the disk, in bytes.
+/// The disk usage of all nodes together in bytes: before publishing, at its peak (`most`), and after draining.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Disk {
+pub(crate) struct DiskUsage {
     pub(crate) before: u64,
     pub(crate) most: u64,
     pub(crate) drained: u64,
-    /// When it was back, or patience over.
+    /// The usage when the space was reclaimed or the wait timed out.
     pub(crate) after: u64,
-    /// How long after the last delivery it was back.
+    /// The time from the last delivery until the space was reclaimed. `None` if it was not reclaimed.
     pub(crate) back_seconds: Option<f64>,
 }
 
-impl Backlog {
-    /// What can be compared: messages, and bytes of each.
+impl BacklogResult {
+    /// Returns the message count and the payload size. Only backlogs of the same size are comparable.
     pub(crate) fn size(&self) -> (u64, usize) {
         (self.messages, self.message_bytes)
     }
 
-    /// For whoever watches.
-    pub(crate) fn line(&self) -> String {
-        let Disk { before, most, drained, after, back_seconds } = self.disk;
-        let mega = |bytes: u64| bytes / 1_000_000;
+    /// Formats the result as one line for the terminal.
+    pub(crate) fn summary_line(&self) -> String {
+        let DiskUsage { before, most, drained, after, back_seconds } = self.disk;
+        let megabytes = |bytes: u64| bytes / 1_000_000;
         let mut line = format!(
             "{}, backlog of {} messages: in {:.0}/s, {:.1} MB/s",
             self.broker.title(),
@@ -81,98 +82,106 @@ impl Backlog {
             line +=
                 &format!("; out {:.0}/s, {:.1} MB/s", drain.messages_per_second, drain.megabytes_per_second);
         }
-        let back = back_seconds.map_or_else(|| "not back".to_owned(), |s| format!("back after {s:.1} s"));
+        let reclaimed =
+            back_seconds.map_or_else(|| "not reclaimed".to_owned(), |s| format!("reclaimed after {s:.1} s"));
         line + &format!(
-            "; memory of a node at most {:.0} MB; disk {} MB, at most {}, drained {}, now {} MB, {back}",
+            "; peak node memory {:.0} MB; disk before {} MB, peak {} MB, drained {} MB, final {} MB, {reclaimed}",
             self.memory_bytes_max / 1e6,
-            mega(before),
-            mega(most),
-            mega(drained),
-            mega(after)
+            megabytes(before),
+            megabytes(most),
+            megabytes(drained),
+            megabytes(after)
         )
     }
 }
 
-/// The most that was seen.
-struct Peak<'a> {
-    cluster: &'a Running,
+/// Tracks the peak memory and disk usage of a cluster.
+struct PeakUsage<'a> {
+    cluster: &'a Cluster,
     dir: &'a Path,
-    looked: Instant,
+    sampled_at: Instant,
     memory_bytes: f64,
     disk_bytes: u64,
 }
 
-impl Peak<'_> {
-    fn look(&mut self) {
-        if self.looked.elapsed() < LOOK_EVERY {
+impl PeakUsage<'_> {
+    fn sample(&mut self) {
+        if self.sampled_at.elapsed() < SAMPLE_INTERVAL {
             return;
         }
-        self.looked = Instant::now();
-        // A node that ended fails the load.
+        self.sampled_at = Instant::now();
+        // Ignore errors here: if a node has exited, the load fails anyway.
         let usages = self.cluster.usages().unwrap_or_default();
         self.memory_bytes = usages.iter().map(|usage| usage.memory_bytes).fold(self.memory_bytes, f64::max);
-        self.disk_bytes = self.disk_bytes.max(disk::used(self.dir));
+        self.disk_bytes = self.disk_bytes.max(disk::used_bytes(self.dir));
     }
 }
 
-/// Starts a broker, measures and stops it; `None` when it is not installed.
+/// Starts a cluster, runs the benchmark and stops the cluster. Returns `None` if the broker is not installed.
 pub(crate) async fn measure(
     broker: Broker,
     plan: Plan,
-    programs: &Programs,
-    place: &Path,
-) -> Result<Option<Backlog>> {
-    let dir = tempfile::Builder::new().prefix("quorate-backlog-").tempdir_in(place)?;
-    let Some(cluster) = Running::start(broker, programs, dir.path()).await? else { return Ok(None) };
+    binaries: &Binaries,
+    data_root: &Path,
+) -> Result<Option<BacklogResult>> {
+    let dir = tempfile::Builder::new().prefix("quorate-backlog-").tempdir_in(data_root)?;
+    let Some(cluster) = Cluster::start(broker, binaries, dir.path()).await? else { return Ok(None) };
     let addresses = cluster.addresses.clone();
     let measured = match broker {
         Broker::Quorate | Broker::QuorateBaseline => {
             let client = Client::connect(&addresses, ClientOptions::default()).await?;
-            one(&Quorate::new(vec![client]), plan, &cluster, dir.path()).await
+            run_backlog(&Quorate::new(vec![client]), plan, &cluster, dir.path()).await
         }
         Broker::Floor | Broker::FloorKeeping => {
             let first = addresses.first().cloned().unwrap_or_default();
-            one(&Floor::new(first), plan, &cluster, dir.path()).await
+            run_backlog(&Floor::new(first), plan, &cluster, dir.path()).await
         }
         Broker::JetstreamAlways | Broker::Jetstream => {
-            one(&JetStream::new(addresses).at_leader(), plan, &cluster, dir.path()).await
+            run_backlog(&JetStream::new(addresses).publishing_to_leader(), plan, &cluster, dir.path()).await
         }
         Broker::RabbitmqQuorum => {
-            one(&RabbitMq::new(addresses, RabbitMqKind::Quorum), plan, &cluster, dir.path()).await
+            run_backlog(&RabbitMq::new(addresses, RabbitMqKind::Quorum), plan, &cluster, dir.path()).await
         }
         Broker::RabbitmqStream => {
-            one(&RabbitMq::new(addresses, RabbitMqKind::Stream), plan, &cluster, dir.path()).await
+            run_backlog(&RabbitMq::new(addresses, RabbitMqKind::Stream), plan, &cluster, dir.path()).await
         }
     };
     cluster.stop().await?;
-    measured.with_context(|| format!("the backlog of {}", broker.title())).map(Some)
+    measured.with_context(|| format!("backlog benchmark of {}", broker.title())).map(Some)
 }
 
-async fn one<T: Target + 'static>(target: &T, plan: Plan, cluster: &Running, dir: &Path) -> Result<Backlog> {
+async fn run_backlog<T: Target + 'static>(
+    target: &T,
+    plan: Plan,
+    cluster: &Cluster,
+    dir: &Path,
+) -> Result<BacklogResult> {
     let consumers = u32::from(!cluster.broker.is_floor());
     let load = Load {
         topic: "backlog".to_owned(),
-        until: Until::Messages(plan.messages),
+        until: StopCondition::Messages(plan.messages),
         message_bytes: plan.message_bytes,
         window: plan.window,
         subscriptions: consumers,
         consumers,
         credit: CREDIT,
-        late: true,
+        consume_after_publishing: true,
         ..Load::default()
     };
-    let before = disk::used(dir);
-    let mut peak = Peak { cluster, dir, looked: Instant::now(), memory_bytes: 0.0, disk_bytes: before };
+    let before = disk::used_bytes(dir);
+    let mut peak =
+        PeakUsage { cluster, dir, sampled_at: Instant::now(), memory_bytes: 0.0, disk_bytes: before };
     target.prepare(&load.layout()).await?;
-    let Report { publish, deliver, .. } = run(target, &load, |_| peak.look()).await?;
+    let Report { publish, deliver, .. } = run(target, &load, |_| peak.sample()).await?;
     let (memory_bytes_max, most) = (peak.memory_bytes, peak.disk_bytes);
-    let mut disk = Disk { before, most, drained: disk::used(dir), ..Disk::default() };
-    if gives_back(cluster.broker) {
-        disk.back_seconds = back(dir, before + most.saturating_sub(before) / LEFT).await;
+    let mut disk = DiskUsage { before, most, drained: disk::used_bytes(dir), ..DiskUsage::default() };
+    if reclaims_disk_space(cluster.broker) {
+        disk.back_seconds =
+            wait_for_reclaim(dir, before + most.saturating_sub(before) / RECLAIMED_DIVISOR).await;
     }
-    disk.after = disk::used(dir);
-    Ok(Backlog {
-        command: command(),
+    disk.after = disk::used_bytes(dir);
+    Ok(BacklogResult {
+        command: command_line(),
         broker: cluster.broker,
         messages: plan.messages,
         message_bytes: plan.message_bytes,
@@ -183,45 +192,45 @@ async fn one<T: Target + 'static>(target: &T, plan: Plan, cluster: &Running, dir
     })
 }
 
-/// Whether what is consumed is no longer kept; the others' streams keep everything, and the floor's file is written round
-/// and round.
-pub(crate) fn gives_back(broker: Broker) -> bool {
+/// Whether the broker frees the disk space of consumed messages. Streams of JetStream and RabbitMQ retain all messages,
+/// and the floor has no consumers.
+pub(crate) fn reclaims_disk_space(broker: Broker) -> bool {
     matches!(broker, Broker::Quorate | Broker::QuorateBaseline | Broker::RabbitmqQuorum)
 }
 
-/// After how many seconds the disk is at that mark; `None` when patience ends before.
-async fn back(dir: &Path, mark: u64) -> Option<f64> {
-    let begun = Instant::now();
-    while disk::used(dir) > mark {
-        if begun.elapsed() > BACK_PATIENCE {
+/// Waits until disk usage has fallen to the threshold and returns the elapsed seconds, or `None` on timeout.
+async fn wait_for_reclaim(dir: &Path, threshold: u64) -> Option<f64> {
+    let started_at = Instant::now();
+    while disk::used_bytes(dir) > threshold {
+        if started_at.elapsed() > RECLAIM_TIMEOUT {
             return None;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(SAMPLE_INTERVAL).await;
     }
-    Some(begun.elapsed().as_secs_f64())
+    Some(started_at.elapsed().as_secs_f64())
 }
 
-/// `5GB`, `300MB`, `1000` as bytes.
+/// Parses a size such as `5GB`, `300MB` or `1000` into bytes.
 ///
 /// # Errors
-/// When it is none of that.
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
+/// Returns a message for the user if the text is not a valid size.
+pub(crate) fn parse_bytes(text: &str) -> Result<u64, String> {
     let units = [("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000), ("B", 1), ("", 1)];
-    let parts = units.iter().find_map(|(unit, times)| Some((text.strip_suffix(unit)?, times)));
-    let parsed = parts.and_then(|(number, times)| number.trim().parse::<u64>().ok()?.checked_mul(*times));
-    parsed.ok_or_else(|| format!("{text:?} is no size like 5GB or 300MB"))
+    let parts = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, factor)));
+    let parsed = parts.and_then(|(number, factor)| number.trim().parse::<u64>().ok()?.checked_mul(*factor));
+    parsed.ok_or_else(|| format!("invalid size {text:?}: expected a size such as 5GB or 300MB"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::bytes;
+    use super::parse_bytes;
 
     #[test]
-    fn sizes_have_units() {
-        assert_eq!(bytes("5GB"), Ok(5_000_000_000));
-        assert_eq!(bytes("300 MB"), Ok(300_000_000));
-        assert_eq!(bytes("17"), Ok(17));
-        assert!(bytes("5 apples").is_err());
-        assert!(bytes("GB").is_err());
+    fn sizes_are_parsed_with_units() {
+        assert_eq!(parse_bytes("5GB"), Ok(5_000_000_000));
+        assert_eq!(parse_bytes("300 MB"), Ok(300_000_000));
+        assert_eq!(parse_bytes("17"), Ok(17));
+        assert!(parse_bytes("5 apples").is_err());
+        assert!(parse_bytes("GB").is_err());
     }
 }

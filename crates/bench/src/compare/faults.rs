@@ -1,6 +1,6 @@
-//! What happens to nodes: killed, stopped, started again; and which of them leads.
+//! Cluster operations for the failover benchmark: finding the leader, restarting a node and waiting for recovery.
 
-use crate::brokers::{Broker, LOOK_EVERY, READY_PATIENCE, Running};
+use crate::brokers::{Broker, Cluster, POLL_INTERVAL, READY_TIMEOUT};
 use crate::peers::nats_leader;
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{Client, ClientOptions};
@@ -8,59 +8,62 @@ use quorate_processes::Process;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// An Erlang machine that starts again beside two busy ones takes a minute; its queues, another.
-const WHOLE_PATIENCE: Duration = Duration::from_secs(240);
+/// How long a cluster may take to recover. Next to two busy nodes, a RabbitMQ node needs a minute to restart and
+/// another minute to recover its queues.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// The shard of the namespace `default`.
+/// The Raft group of the namespace `default`.
 const GROUP: u64 = 1;
 
-impl Running {
-    /// A node's process.
-    pub(crate) fn node(&mut self, at: usize) -> Result<&mut Process> {
-        let peer = self.processes.get_mut(at);
-        let own = self.quorate.as_mut().and_then(|quorate| quorate.node_mut(at));
-        own.map(|node| &mut **node).or(peer).with_context(|| format!("there is no node {at}"))
+impl Cluster {
+    /// Returns the process of the node with the given index.
+    pub(crate) fn node(&mut self, index: usize) -> Result<&mut Process> {
+        let peer = self.processes.get_mut(index);
+        let quorate_node = self.quorate.as_mut().and_then(|quorate| quorate.node_mut(index));
+        quorate_node.map(|node| &mut **node).or(peer).with_context(|| format!("node {index} does not exist"))
     }
 
-    /// Starts a node that was killed.
-    pub(crate) fn start_again(&mut self, at: usize) -> Result<()> {
+    /// Restarts a node that was killed.
+    pub(crate) fn restart_node(&mut self, index: usize) -> Result<()> {
         match &mut self.quorate {
-            Some(quorate) => Ok(quorate.start(at)?),
-            None => Ok(self.node(at)?.start()?),
+            Some(quorate) => Ok(quorate.start(index)?),
+            None => Ok(self.node(index)?.start()?),
         }
     }
 
-    /// Waits until all nodes are there and what they replicate is whole; which of them leads the topic, counted from 0.
-    pub(crate) async fn whole(&mut self, topic: &str, queue: &str) -> Result<usize> {
+    /// Waits until all nodes have rejoined and the topic has a leader. Returns the leader's index, starting at 0.
+    pub(crate) async fn wait_recovered(&mut self, topic: &str, queue: &str) -> Result<usize> {
         if let Some(quorate) = &mut self.quorate {
-            quorate.wait_ready(READY_PATIENCE, |_, _| {}).await?;
+            quorate.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
-            match self.formed(topic, queue).await {
+            match self.check_recovered(topic, queue).await {
                 Ok(leader) => return Ok(leader),
-                Err(why) => ensure!(begun.elapsed() < WHOLE_PATIENCE, "not whole: {why:#}"),
+                Err(why) => {
+                    ensure!(started_at.elapsed() < RECOVERY_TIMEOUT, "the cluster did not recover: {why:#}")
+                }
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// As [`Running::whole`], if it is so now.
-    async fn formed(&self, topic: &str, queue: &str) -> Result<usize> {
+    /// Checks once whether the cluster has recovered, and returns the leader's index.
+    async fn check_recovered(&self, topic: &str, queue: &str) -> Result<usize> {
         if let Some(rabbitmq) = &self.rabbitmq {
-            // Its tool waits for nodes, but not for the one that it asks.
-            rabbitmq.formed().await?;
+            // rabbitmqctl waits for the other nodes, but fails if the node that it queries is down.
+            rabbitmq.wait_formed().await?;
         }
         self.leader(topic, queue).await
     }
 
-    /// The node that leads what stores a topic, counted from 0.
+    /// Returns the index, starting at 0, of the node that leads the topic's shard, stream or queue.
     pub(crate) async fn leader(&self, topic: &str, queue: &str) -> Result<usize> {
         match self.broker {
             Broker::Quorate | Broker::QuorateBaseline => quorate_leader(&self.addresses).await,
             Broker::JetstreamAlways | Broker::Jetstream => nats_leader(&self.addresses, topic).await,
             Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
-                let rabbitmq = self.rabbitmq.as_ref().context("RabbitMQ's tool")?;
+                let rabbitmq = self.rabbitmq.as_ref().context("the cluster has no rabbitmqctl")?;
                 Ok(rabbitmq.leader(queue).await?)
             }
             Broker::Floor | Broker::FloorKeeping => bail!("the floor has no leader"),
@@ -70,7 +73,7 @@ impl Running {
 
 async fn quorate_leader(addresses: &[String]) -> Result<usize> {
     let status = Client::connect(addresses, ClientOptions::default()).await?.status().await?;
-    let led = status.groups.iter().find(|group| group.id == GROUP && group.leader != 0);
+    let shard = status.groups.iter().find(|group| group.id == GROUP && group.leader != 0);
     // Nodes are numbered from 1.
-    Ok(usize::try_from(led.context("nobody leads")?.leader)?.saturating_sub(1))
+    Ok(usize::try_from(shard.context("the shard has no leader")?.leader)?.saturating_sub(1))
 }

@@ -1,9 +1,10 @@
-//! One round: brokers are started, measured under all workloads, and stopped.
+//! Runs one round of the comparison: starts the brokers, measures each workload with its resource usage, and stops the
+//! brokers.
 
-use crate::brokers::{Broker, Programs, Running};
+use crate::brokers::{Binaries, Broker, Cluster};
 use crate::disk;
 use crate::results::{Costs, Measurement};
-use crate::workloads::{Attach, Workload};
+use crate::workloads::{ConsumerPlacement, Workload};
 use anyhow::{Context, Result};
 use quorate_bench::{Floor, JetStream, Quorate, RabbitMq, RabbitMqKind, Report, Target, run};
 use quorate_client::{Client, ClientOptions};
@@ -11,17 +12,17 @@ use quorate_processes::{Usage, usage};
 use std::path::Path;
 use std::time::Duration;
 
-/// Between two workloads: what the one before left behind is written back.
-const SETTLE: Duration = Duration::from_secs(1);
+/// The pause between two workloads, in which the data of the first is written back to disk.
+const WRITEBACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts the brokers, measures all of them under the first workload, then under the next, and finally stops them. The order
 /// of `brokers` is the order within each workload.
-pub(crate) async fn round(
+pub(crate) async fn run_round(
     brokers: &[Broker],
-    programs: &Programs,
-    place: &Path,
+    binaries: &Binaries,
+    data_root: &Path,
     workloads: &[Workload],
-    mut measured: impl FnMut(Measurement),
+    mut on_measurement: impl FnMut(Measurement),
 ) -> Result<()> {
     let mut clusters = Vec::new();
     for &broker in brokers {
@@ -29,8 +30,8 @@ pub(crate) async fn round(
         if supported.is_empty() {
             continue;
         }
-        let dir = tempfile::Builder::new().prefix("quorate-compare-").tempdir_in(place)?;
-        if let Some(cluster) = Running::start(broker, programs, dir.path()).await? {
+        let dir = tempfile::Builder::new().prefix("quorate-compare-").tempdir_in(data_root)?;
+        if let Some(cluster) = Cluster::start(broker, binaries, dir.path()).await? {
             clusters.push((cluster, supported, dir));
         }
     }
@@ -39,12 +40,12 @@ pub(crate) async fn round(
             if !supported.contains(&workload.name) {
                 continue;
             }
-            match one(cluster, workload, dir.path()).await {
-                Ok(measurement) => measured(measurement),
+            match measure_workload(cluster, workload, dir.path()).await {
+                Ok(measurement) => on_measurement(measurement),
                 // The measurements of the other workloads and brokers are still useful.
                 Err(error) => eprintln!("FAILED: {}, {}: {error:#}", cluster.broker.title(), workload.name),
             }
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(WRITEBACK_PAUSE).await;
         }
     }
     for (cluster, _, _dir) in clusters {
@@ -53,11 +54,11 @@ pub(crate) async fn round(
     Ok(())
 }
 
-/// The names of the workloads that a broker supports; says why the others are skipped.
+/// Returns the names of the workloads that a broker supports, and prints why the others are skipped.
 fn supported(broker: Broker, workloads: &[Workload]) -> Vec<&'static str> {
     let mut names = Vec::new();
     for workload in workloads {
-        match cannot(broker, workload) {
+        match unsupported_reason(broker, workload) {
             None => names.push(workload.name),
             Some(why) => eprintln!("SKIPPED: {}, {}: {why}", broker.title(), workload.name),
         }
@@ -65,99 +66,107 @@ fn supported(broker: Broker, workloads: &[Workload]) -> Vec<&'static str> {
     names
 }
 
-/// Why a broker cannot do this, if so.
-fn cannot(broker: Broker, workload: &Workload) -> Option<&'static str> {
+/// Returns the reason why a broker does not support a workload, or `None` if it does.
+fn unsupported_reason(broker: Broker, workload: &Workload) -> Option<&'static str> {
     match broker {
-        Broker::FloorKeeping => Some("it is the floor of a backlog"),
-        Broker::Floor if workload.load.consumers > 0 => Some("it has no consumers"),
+        Broker::FloorKeeping => Some("this floor is used only for backlogs"),
+        Broker::Floor if workload.load.consumers > 0 => Some("the floor has no consumers"),
         Broker::RabbitmqStream if workload.load.consumers > 1 => {
             Some("the readers of a stream do not share its messages")
         }
         Broker::Quorate | Broker::QuorateBaseline => None,
-        _ if workload.attach != Attach::Anywhere => Some("it does not say which of its nodes should deliver"),
+        _ if workload.consumer_placement != ConsumerPlacement::Anywhere => {
+            Some("consumer placement is measured only for Quorate")
+        }
         _ => None,
     }
 }
 
-async fn one(cluster: &Running, workload: &Workload, dir: &Path) -> Result<Measurement> {
+async fn measure_workload(cluster: &Cluster, workload: &Workload, dir: &Path) -> Result<Measurement> {
     let broker = cluster.broker;
-    let leader = match workload.attach {
-        Attach::Anywhere => None,
+    let leader = match workload.consumer_placement {
+        ConsumerPlacement::Anywhere => None,
         _ => Some(cluster.leader("", "").await?),
     };
     let (meter, addresses) = (Meter { cluster, dir, leader }, cluster.addresses.clone());
     let measured = match broker {
         Broker::Quorate | Broker::QuorateBaseline => {
-            let clients = clients(&addresses, workload).await?;
-            let target = Quorate::new(clients).keeping();
-            let target = target.consumers(attached(cluster, workload.attach, leader).await?);
-            load(&target, workload, &meter).await
+            let clients = connect_clients(&addresses, workload).await?;
+            let target = Quorate::new(clients).with_retention();
+            let target =
+                target.consumers(consumer_clients(cluster, workload.consumer_placement, leader).await?);
+            run_load(&target, workload, &meter).await
         }
         Broker::Floor | Broker::FloorKeeping => {
-            load(&Floor::new(addresses.first().cloned().unwrap_or_default()), workload, &meter).await
+            run_load(&Floor::new(addresses.first().cloned().unwrap_or_default()), workload, &meter).await
         }
         Broker::JetstreamAlways | Broker::Jetstream => {
-            load(&JetStream::new(addresses).at_leader(), workload, &meter).await
+            run_load(&JetStream::new(addresses).publishing_to_leader(), workload, &meter).await
         }
         Broker::RabbitmqQuorum => {
-            load(&RabbitMq::new(addresses, RabbitMqKind::Quorum), workload, &meter).await
+            run_load(&RabbitMq::new(addresses, RabbitMqKind::Quorum), workload, &meter).await
         }
         Broker::RabbitmqStream => {
-            load(&RabbitMq::new(addresses, RabbitMqKind::Stream), workload, &meter).await
+            run_load(&RabbitMq::new(addresses, RabbitMqKind::Stream), workload, &meter).await
         }
     };
     let (report, costs) = measured.with_context(|| format!("workload {}", workload.name))?;
-    Ok(Measurement { command: command(), broker, workload: workload.name.to_owned(), report, costs })
+    Ok(Measurement { command: command_line(), broker, workload: workload.name.to_owned(), report, costs })
 }
 
-/// What tells what a load took of the machine.
+/// Measures the CPU time, memory and I/O that a load uses.
 struct Meter<'a> {
-    cluster: &'a Running,
+    cluster: &'a Cluster,
     dir: &'a Path,
-    /// Where it matters who leads.
+    /// The leader's index. Set only for workloads that place consumers relative to the leader.
     leader: Option<usize>,
 }
 
-/// What was used so far: by the nodes, by this process with them, and what the leader has given to files and sockets.
+/// Cumulative usage: of the nodes, of this process including the nodes, and the bytes that the leader has written to
+/// files and sockets.
 type Reading = (Usage, Usage, Option<f64>);
 
 impl Meter<'_> {
     fn read(&self) -> Result<Reading> {
-        Ok((self.cluster.usage()?, own()?, output(self.cluster, self.leader)?))
+        Ok((self.cluster.usage()?, process_tree_usage()?, leader_output_bytes(self.cluster, self.leader)?))
     }
 
-    /// The costs of a load that is over, and began with this reading and so many bytes written.
+    /// Computes the costs of a finished load from the reading and the disk's write counter at its start.
     fn costs(&self, report: &Report, (nodes, all, leader): Reading, written: Option<u64>) -> Result<Costs> {
         let now = self.read()?;
         let nodes = now.0 - nodes;
         let all = now.1 - all;
         let leader = now.2.zip(leader).map(|(now, before)| now - before);
-        let disk = disk::written(self.dir).zip(written).map(|(now, before)| now.saturating_sub(before));
+        let disk = disk::written_bytes(self.dir).zip(written).map(|(now, before)| now.saturating_sub(before));
         let mut costs = Costs::new(report, nodes, all.cpu_seconds - nodes.cpu_seconds);
-        costs.on_disk(report, disk).by_leader(report, leader);
+        costs.set_disk_bytes(report, disk).set_leader_bytes(report, leader);
         Ok(costs)
     }
 }
 
-/// What the leader has given to files and sockets.
-fn output(cluster: &Running, leader: Option<usize>) -> Result<Option<f64>> {
+/// Returns the bytes that the leader has written to files and sockets.
+fn leader_output_bytes(cluster: &Cluster, leader: Option<usize>) -> Result<Option<f64>> {
     let usages = cluster.usages()?;
-    Ok(leader.and_then(|at| usages.get(at)).map(|usage| usage.output_bytes))
+    Ok(leader.and_then(|index| usages.get(index)).map(|usage| usage.output_bytes))
 }
 
-/// How this program was called.
-pub(crate) fn command() -> String {
+/// Returns the command-line arguments of this process, which are stored with each result.
+pub(crate) fn command_line() -> String {
     std::env::args().skip(1).collect::<Vec<_>>().join(" ")
 }
 
-/// Clients for consumers that attach to certain nodes; none when it does not matter to which.
-async fn attached(cluster: &Running, attach: Attach, leader: Option<usize>) -> Result<Vec<Client>> {
+/// Connects one client to each node that consumers should attach to. Returns no clients for [`ConsumerPlacement::Anywhere`].
+async fn consumer_clients(
+    cluster: &Cluster,
+    attach: ConsumerPlacement,
+    leader: Option<usize>,
+) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
-    for (at, address) in cluster.addresses.iter().enumerate() {
+    for (index, address) in cluster.addresses.iter().enumerate() {
         let wanted = match attach {
-            Attach::Anywhere => false,
-            Attach::Leader => leader == Some(at),
-            Attach::Followers => leader != Some(at),
+            ConsumerPlacement::Anywhere => false,
+            ConsumerPlacement::Leader => leader == Some(index),
+            ConsumerPlacement::Followers => leader != Some(index),
         };
         if wanted {
             clients.push(Client::connect(&[address], ClientOptions::default()).await?);
@@ -166,25 +175,26 @@ async fn attached(cluster: &Running, attach: Attach, leader: Option<usize>) -> R
     Ok(clients)
 }
 
-/// This process with the brokers below it.
-fn own() -> Result<Usage> {
-    usage(std::process::id()).context("what this process uses")
+/// Returns the usage of this process including its children, the brokers.
+fn process_tree_usage() -> Result<Usage> {
+    usage(std::process::id()).context("cannot read the resource usage of this process")
 }
 
-/// One client per node, or one per producer.
-async fn clients(addresses: &[String], workload: &Workload) -> Result<Vec<Client>> {
+/// Connects one client per node, or one per producer if the workload requires separate connections.
+async fn connect_clients(addresses: &[String], workload: &Workload) -> Result<Vec<Client>> {
     let count = if workload.own_connections { workload.load.producers as usize } else { addresses.len() };
     let mut clients = Vec::new();
-    for at in 0..count {
+    for index in 0..count {
         let mut nodes = addresses.to_vec();
-        nodes.rotate_left(at % addresses.len().max(1));
+        nodes.rotate_left(index % addresses.len().max(1));
         clients.push(Client::connect(&nodes, ClientOptions::default()).await?);
     }
     Ok(clients)
 }
 
-/// Prepares, measures, and removes what was prepared, which costs a broker more than many a load.
-async fn load<T: Target + 'static>(
+/// Creates the topics, runs the load and deletes the topics. Creation and deletion are excluded from the costs, because
+/// they can cost a broker more than the load itself.
+async fn run_load<T: Target + 'static>(
     target: &T,
     workload: &Workload,
     meter: &Meter<'_>,
@@ -192,18 +202,18 @@ async fn load<T: Target + 'static>(
     let layout = workload.load.layout();
     let measured = async {
         target.prepare(&layout).await?;
-        // What it takes to connect is left out, too.
+        // Take the first reading at the first progress report, to exclude the cost of connecting.
         let mut before = None;
         let report = run(target, &workload.load, |_| {
-            before.get_or_insert_with(|| (disk::written(meter.dir), meter.read()));
+            before.get_or_insert_with(|| (disk::written_bytes(meter.dir), meter.read()));
         });
         let report = report.await?;
-        let (written, before) = before.context("the load did not begin")?;
+        let (written, before) = before.context("the load did not start")?;
         let costs = meter.costs(&report, before?, written)?;
         Ok((report, costs))
     };
     let measured: Result<_> = measured.await;
-    // A load that failed has its topics too.
+    // Delete the topics even if the load failed.
     let removed = target.remove(&layout).await;
     let measured = measured?;
     removed?;

@@ -1,4 +1,4 @@
-//! The other brokers: clusters of three on this machine, as real processes with their defaults.
+//! Starts the *peers*, the third-party brokers, as three-node clusters of local processes with default settings.
 
 mod nats;
 mod rabbitmq;
@@ -14,115 +14,116 @@ use thiserror::Error;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
-/// Nodes of a cluster: the smallest number that survives the loss of one.
+/// The cluster size: the smallest that tolerates the loss of one node.
 const NODES: u16 = 3;
 
-/// Three Erlang machines need 20 seconds to form a cluster on two cores that are busy otherwise.
-const READY_PATIENCE: Duration = Duration::from_secs(120);
+/// How long a cluster may take to start. Three RabbitMQ nodes need 20 seconds on two busy cores.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How often a process is looked at while it starts.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often readiness is checked during startup.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Where Debian has the programs; the places of a system that is not Debian are on the PATH.
-const DEBIAN: [&str; 3] = ["usr/lib/rabbitmq/bin", "usr/sbin", "usr/bin"];
+/// The directories in which Debian installs the binaries. Other systems are searched through `PATH`.
+const DEBIAN_BIN_DIRECTORIES: [&str; 3] = ["usr/lib/rabbitmq/bin", "usr/sbin", "usr/bin"];
 
-/// A cluster that is ready. Dropping its processes kills them.
+/// A running cluster of a third-party broker. Dropping it kills its processes.
 #[derive(Debug)]
-pub(crate) struct Peers {
-    /// One per node, in the order of the addresses; then what they need besides.
+pub(crate) struct PeerCluster {
+    /// One process per node in the order of `addresses`, followed by helper processes.
     pub(crate) processes: Vec<Process>,
-    /// Where clients connect: `127.0.0.1:4222`.
+    /// The client address of each node, such as `127.0.0.1:4222`.
     pub(crate) addresses: Vec<String>,
-    /// RabbitMQ's tool, which knows what its clients are not told.
+    /// For RabbitMQ: access to `rabbitmqctl`, because AMQP clients cannot query the cluster's state.
     pub(crate) rabbitmq: Option<Installation>,
 }
 
-/// Why there is no such cluster.
+/// The reason why a cluster could not be started or queried.
 #[derive(Debug, Error)]
 pub(crate) enum PeerError {
-    /// Nothing to compare with: leave it out.
+    /// The broker is not installed, and should be skipped.
     #[error("{program} is not installed {place}", place = place.as_ref()
         .map_or_else(|| "on the PATH".to_owned(), |root| format!("below {}", root.display())))]
     NotInstalled {
-        /// What was looked for.
+        /// The name of the missing binary.
         program: &'static str,
-        /// The root that was given.
+        /// The root directory that was searched, if any.
         place: Option<PathBuf>,
     },
-    /// There is no room for it.
+    /// No free ports were found.
     #[error(transparent)]
     Ports(#[from] PortsError),
-    /// Its files could not be written.
+    /// A configuration file or directory could not be written.
     #[error("cannot write {path}: {source}", path = path.display())]
     Write {
-        /// Which one.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A process would not start or become ready.
+    /// A process failed to start or did not become ready.
     #[error(transparent)]
     Process(#[from] ProcessError),
 }
 
-impl Peers {
+impl PeerCluster {
     fn start_all(&mut self) -> Result<(), PeerError> {
         self.processes.iter_mut().try_for_each(Process::start).map_err(PeerError::Process)
     }
 
-    /// Says so when one ended by itself.
-    fn check(&mut self) -> Result<(), PeerError> {
+    /// Returns an error if a process has exited.
+    fn check_running(&mut self) -> Result<(), PeerError> {
         self.processes.iter_mut().try_for_each(Process::check).map_err(PeerError::Process)
     }
 
-    /// Waits until something listens at every address.
-    async fn wait_listening(&mut self, addresses: &[String], begun: Instant) -> Result<(), PeerError> {
+    /// Waits until every address accepts connections.
+    async fn wait_listening(&mut self, addresses: &[String], started_at: Instant) -> Result<(), PeerError> {
         for (index, address) in addresses.iter().enumerate() {
             while let Err(error) = TcpStream::connect(address).await {
-                self.look_again(index, begun, || format!("{address}: {error}")).await?;
+                self.sleep_until_next_check(index, started_at, || format!("{address}: {error}")).await?;
             }
         }
         Ok(())
     }
 
-    /// Waits for a moment unless a process ended or patience does; `state` tells what is waited for.
-    async fn look_again(
+    /// Sleeps until the next readiness check. Fails if a process has exited or startup has timed out; `state` supplies
+    /// the detail for the timeout error.
+    async fn sleep_until_next_check(
         &mut self,
         index: usize,
-        begun: Instant,
+        started_at: Instant,
         state: impl FnOnce() -> String,
     ) -> Result<(), PeerError> {
-        self.check()?;
-        if begun.elapsed() < READY_PATIENCE {
-            sleep(LOOK_EVERY).await;
+        self.check_running()?;
+        if started_at.elapsed() < READY_TIMEOUT {
+            sleep(POLL_INTERVAL).await;
             return Ok(());
         }
         let command = self.processes.get(index).map(Process::command);
         Err(PeerError::Process(ProcessError::NotReady {
             name: command.map_or_else(String::new, |c| c.name.clone()),
-            waited: READY_PATIENCE,
+            waited: READY_TIMEOUT,
             state: state(),
             log: command.map(|c| c.log.clone()).unwrap_or_default(),
         }))
     }
 }
 
-/// The program's path: below the root when there is one, otherwise where Debian puts it or on the PATH.
-fn find(program: &'static str, root: Option<&Path>) -> Result<PathBuf, PeerError> {
-    let below = root.unwrap_or(Path::new("/"));
-    let debian = DEBIAN.iter().map(|directory| below.join(directory).join(program));
+/// Finds a binary in Debian's directories below `root`. Without a root, searches below `/` and then `PATH`.
+fn find_binary(program: &'static str, root: Option<&Path>) -> Result<PathBuf, PeerError> {
+    let root_directory = root.unwrap_or(Path::new("/"));
+    let debian = DEBIAN_BIN_DIRECTORIES.iter().map(|directory| root_directory.join(directory).join(program));
     let not_installed = || PeerError::NotInstalled { program, place: root.map(Path::to_owned) };
     let found = debian.into_iter().find(|path| path.is_file());
-    found.or_else(|| root.is_none().then(|| on_path(program)).flatten()).ok_or_else(not_installed)
+    found.or_else(|| root.is_none().then(|| find_on_path(program)).flatten()).ok_or_else(not_installed)
 }
 
-/// The brokers that are installed, with their versions as far as they tell.
+/// Returns the name and version of each installed broker whose version can be determined.
 pub(crate) fn versions(root: Option<&Path>) -> Vec<String> {
-    let nats = find("nats-server", root).ok().and_then(|program| {
-        let said = std::process::Command::new(program).arg("--version").output().ok()?;
-        Some(String::from_utf8_lossy(&said.stdout).trim().replace(": v", " "))
+    let nats = find_binary("nats-server", root).ok().and_then(|program| {
+        let output = std::process::Command::new(program).arg("--version").output().ok()?;
+        Some(String::from_utf8_lossy(&output.stdout).trim().replace(": v", " "))
     });
-    // Its programs lie in a directory that is called by the version: to ask them takes an Erlang machine.
+    // Read the version from a directory name, because asking RabbitMQ would start an Erlang VM.
     let rabbitmq = std::fs::read_dir(root.unwrap_or(Path::new("/")).join("usr/lib/rabbitmq/lib")).ok();
     let rabbitmq = rabbitmq.into_iter().flatten().flatten().find_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
@@ -131,26 +132,26 @@ pub(crate) fn versions(root: Option<&Path>) -> Vec<String> {
     nats.into_iter().chain(rabbitmq).collect()
 }
 
-fn on_path(program: &str) -> Option<PathBuf> {
+fn find_on_path(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|directory| directory.join(program)).find(|path| path.is_file())
 }
 
-/// A process that is killed by the kernel when ours ends, where util-linux is there to arrange that: unlike our own nodes,
-/// the peers do not watch their standard input.
-fn process(
+/// Creates a process that the kernel kills when this process exits, if `setpriv` from util-linux is installed. Unlike
+/// Quorate's nodes, the peers do not exit when their standard input is closed.
+fn supervised_process(
     name: String,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
     log: PathBuf,
 ) -> Process {
-    let mut line = arguments.into_iter();
-    let first = line.next().unwrap_or_default();
-    let (program, arguments) = match on_path("setpriv") {
+    let mut words = arguments.into_iter();
+    let first = words.next().unwrap_or_default();
+    let (program, arguments) = match find_on_path("setpriv") {
         Some(setpriv) => {
-            (setpriv, ["--pdeathsig".to_owned(), "KILL".to_owned(), first].into_iter().chain(line).collect())
+            (setpriv, ["--pdeathsig".to_owned(), "KILL".to_owned(), first].into_iter().chain(words).collect())
         }
-        None => (first.into(), line.collect()),
+        None => (first.into(), words.collect()),
     };
     Process::new(Command { name, program, arguments, environment, log })
 }
@@ -159,6 +160,6 @@ fn make_directory(path: &Path) -> Result<(), PeerError> {
     std::fs::create_dir_all(path).map_err(|source| PeerError::Write { path: path.to_owned(), source })
 }
 
-fn write(path: &Path, text: &str) -> Result<(), PeerError> {
+fn write_file(path: &Path, text: &str) -> Result<(), PeerError> {
     std::fs::write(path, text).map_err(|source| PeerError::Write { path: path.to_owned(), source })
 }

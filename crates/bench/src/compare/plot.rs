@@ -1,4 +1,4 @@
-//! Bars, as SVG.
+//! Draws benchmark results as SVG bar charts. All sizes are in SVG user units.
 
 use crate::results::{Measurement, Results};
 use crate::workloads::Workload;
@@ -6,32 +6,33 @@ use anyhow::{Context, Result};
 use svg::Document;
 use svg::node::element::{Group, Rectangle, Text, Title};
 
-/// One color per broker, in their order; told apart also by those who see few colors (Okabe and Ito).
+/// One color per broker, from the color-blind-safe palette by Okabe and Ito.
 const COLORS: [&str; 6] = ["#d55e00", "#999999", "#0072b2", "#56b4e9", "#009e73", "#f0e442"];
-const BAR: f64 = 13.0;
-const GAP: f64 = 14.0;
-const LEFT: f64 = 270.0;
-const LONGEST: f64 = 520.0;
+const BAR_HEIGHT: f64 = 13.0;
+const GROUP_GAP: f64 = 14.0;
+const LEFT_MARGIN: f64 = 270.0;
+const BAR_LENGTH_MAX: f64 = 520.0;
 const WIDTH: f64 = 900.0;
-const TOP: f64 = 60.0;
+const TOP_MARGIN: f64 = 60.0;
 
-/// A group of bars per workload, one per broker that was measured; each as long as the logarithm of its figure, which stands
-/// beside it.
-pub(crate) fn bars(
+/// Draws a chart with one group of bars per workload and one bar per measured broker. Bar lengths are logarithmic, and
+/// each bar is labelled with its median.
+pub(crate) fn bar_chart(
     title: &str,
     results: &Results,
     workloads: &[&Workload],
-    figure: impl Fn(&Measurement) -> Option<f64>,
+    metric: impl Fn(&Measurement) -> Option<f64>,
 ) -> Result<String> {
     let brokers = results.brokers();
     let medians: Vec<Vec<Option<f64>>> = workloads
         .iter()
-        .map(|w| brokers.iter().map(|b| Some(results.spread(*b, w.name, &figure)?.median)).collect())
+        .map(|w| brokers.iter().map(|b| Some(results.spread(*b, w.name, &metric)?.median)).collect())
         .collect();
-    let all = || medians.iter().flatten().flatten().copied().filter(|figure| *figure > 0.0);
-    // The shortest bar is a tenth of a decade long.
-    let (least, most) = (all().fold(f64::MAX, f64::min) / 1.25, all().fold(f64::MIN_POSITIVE, f64::max));
-    let length = |figure: f64| (figure / least).log10() / (most / least).log10() * LONGEST;
+    let all = || medians.iter().flatten().flatten().copied().filter(|value| *value > 0.0);
+    // Start the axis below the smallest value, so that the shortest bar is visible (about a tenth of a decade).
+    let (axis_min, axis_max) =
+        (all().fold(f64::MAX, f64::min) / 1.25, all().fold(f64::MIN_POSITIVE, f64::max));
+    let length = |value: f64| (value / axis_min).log10() / (axis_max / axis_min).log10() * BAR_LENGTH_MAX;
     let mut document = Document::new().add(text(20.0, 24.0, 16, title));
     let mut x = 20.0;
     for (broker, color) in brokers.iter().zip(COLORS) {
@@ -39,35 +40,40 @@ pub(crate) fn bars(
         document = document.add(rectangle(x, 34.0, 11.0, color)).add(text(x + 16.0, 44.0, 11, label));
         x += 36.0 + 6.2 * f64::from(u32::try_from(label.len()).unwrap_or(0));
     }
-    let mut y = TOP;
-    for (workload, figures) in workloads.iter().zip(&medians) {
+    let mut y = TOP_MARGIN;
+    for (workload, values) in workloads.iter().zip(&medians) {
         let mut group = Group::new().add(text(20.0, y + 11.0, 12, workload.title));
-        for ((broker, color), figure) in brokers.iter().zip(COLORS).zip(figures) {
-            let Some(figure) = figure.filter(|figure| *figure > 0.0) else { continue };
-            let bar = rectangle(LEFT, y, length(figure), color).add(Title::new(broker.title()));
-            group = group.add(bar).add(text(LEFT + length(figure) + 5.0, y + 10.0, 10, &short(figure)));
-            y += BAR;
+        for ((broker, color), value) in brokers.iter().zip(COLORS).zip(values) {
+            let Some(value) = value.filter(|value| *value > 0.0) else { continue };
+            let bar = rectangle(LEFT_MARGIN, y, length(value), color).add(Title::new(broker.title()));
+            group = group.add(bar).add(text(
+                LEFT_MARGIN + length(value) + 5.0,
+                y + 10.0,
+                10,
+                &format_label(value),
+            ));
+            y += BAR_HEIGHT;
         }
         document = document.add(group);
-        y += GAP;
+        y += GROUP_GAP;
     }
     let document = document.set("viewBox", (0, 0, WIDTH, y)).set("font-family", "sans-serif");
     let mut bytes = Vec::new();
-    svg::write(&mut bytes, &document).context("drawing")?;
-    String::from_utf8(bytes).context("drawing")
+    svg::write(&mut bytes, &document).context("cannot render the chart")?;
+    String::from_utf8(bytes).context("the rendered chart is not UTF-8")
 }
 
 fn rectangle(x: f64, y: f64, width: f64, color: &str) -> Rectangle {
-    let place = Rectangle::new().set("x", x).set("y", y);
-    place.set("width", format!("{width:.1}")).set("height", BAR - 2.0).set("fill", color)
+    let positioned = Rectangle::new().set("x", x).set("y", y);
+    positioned.set("width", format!("{width:.1}")).set("height", BAR_HEIGHT - 2.0).set("fill", color)
 }
 
 fn text(x: f64, y: f64, size: u32, content: &str) -> Text {
     Text::new(content).set("x", format!("{x:.1}")).set("y", y).set("font-size", size)
 }
 
-fn short(figure: f64) -> String {
-    match figure {
+fn format_label(value: f64) -> String {
+    match value {
         big if big >= 10_000.0 => format!("{:.0} k", big / 1_000.0),
         middle if middle >= 100.0 => format!("{middle:.0}"),
         small => format!("{small:.1}"),

@@ -1,23 +1,28 @@
-//! Tables for people, JSON for programs.
+//! Renders benchmark results as Markdown, and writes the output directory.
+//!
+//! The output is a summary page (template `head.txt`), a page with all tables (template `details.txt`), two charts, and
+//! a JSON file with every measurement.
 
 use crate::brokers::Broker;
-use crate::results::{FILE, Measurement, Results, Spread};
-use crate::workloads::{self, Attach, Workload};
-use crate::{long, plot};
+use crate::results::{Measurement, RESULTS_FILE, Results, Spread};
+use crate::workloads::{self, ConsumerPlacement, Workload};
+use crate::{plot, scenario_tables};
 use anyhow::{Context, Result};
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-type Figure = fn(&Measurement) -> Option<f64>;
+type MetricFn = fn(&Measurement) -> Option<f64>;
 
-type Wanted = fn(&Workload) -> bool;
-/// Heading, figure, digits, and which workloads it is for.
-type Table = (&'static str, Figure, usize, Wanted);
-/// File, heading, which workloads it is for, and figure.
-type Plot = (&'static str, &'static str, Wanted, Figure);
+type WorkloadFilter = fn(&Workload) -> bool;
+/// A table's heading, its metric, the number of decimals, and the workloads that it includes.
+type TableSpec = (&'static str, MetricFn, usize, WorkloadFilter);
+/// A chart's file name, its title, the workloads that it includes, and its metric.
+type ChartSpec = (&'static str, &'static str, WorkloadFilter, MetricFn);
+/// A summary row's title, the name of its workload, its metric, and the number of decimals.
+type SummaryRow = (&'static str, &'static str, MetricFn, usize);
 
-const TABLES: [Table; 15] = [
+const TABLES: [TableSpec; 15] = [
     ("Confirmed messages/s", |m| Some(m.report.publish.messages_per_second), 0, Workload::is_saturated),
     ("Payload confirmed, MB/s", |m| Some(m.report.publish.megabytes_per_second), 1, Workload::is_saturated),
     (
@@ -37,49 +42,51 @@ const TABLES: [Table; 15] = [
         2,
         |w| w.load.consumers > 0,
     ),
-    ("CPU of all nodes, µs per message published", |m| Some(m.costs.node_cpu_us), 1, |_| true),
-    ("CPU of the client, µs per message published", |m| Some(m.costs.client_cpu_us), 1, |_| true),
-    ("Written to the disk, bytes per message published", |m| m.costs.disk_bytes, 0, |_| true),
+    ("CPU of all nodes, µs per published message", |m| Some(m.costs.node_cpu_us), 1, |_| true),
+    ("CPU of the client, µs per published message", |m| Some(m.costs.client_cpu_us), 1, |_| true),
+    ("Disk writes (block device), bytes per published message", |m| m.costs.disk_bytes, 0, |_| true),
     (
-        "Written by all nodes as the kernel counts it for processes, bytes per message published",
+        "Disk writes (per-process counters of all nodes), bytes per published message",
         |m| Some(m.costs.written_bytes),
         0,
         |_| true,
     ),
     (
-        "Given to files and sockets by the leader, bytes per message published",
+        "Leader's writes to files and sockets, bytes per published message",
         |m| m.costs.leader_bytes,
         0,
-        |w| w.attach != Attach::Anywhere,
+        |w| w.consumer_placement != ConsumerPlacement::Anywhere,
     ),
     ("Resident memory of all nodes at the end, MB", |m| Some(m.costs.memory_megabytes), 0, |_| true),
 ];
 
-/// All tables, as Markdown. Cells: median (least–most).
+/// Renders all tables as Markdown. Each cell is `median (min–max)`.
 pub(crate) fn tables(results: &Results) -> String {
-    let workloads = measured(results);
+    let workloads = measured_workloads(results);
     let brokers = results.brokers();
     let mut text = String::new();
-    for (heading, figure, digits, wanted) in TABLES {
+    for (heading, metric, decimals, wanted) in TABLES {
         let rows = workloads.iter().filter(|w| wanted(w)).map(|workload| {
-            let cell = |broker: &Broker| cell(results.spread(*broker, workload.name, figure), digits);
+            let cell = |broker: &Broker| cell(results.spread(*broker, workload.name, metric), decimals);
             (workload.title.to_owned(), brokers.iter().map(cell).collect())
         });
         table(&mut text, heading, &brokers, rows.collect());
     }
-    text + &long::backlogs(results) + &long::failovers(results)
+    text + &scenario_tables::backlogs(results) + &scenario_tables::failovers(results)
 }
 
-/// The workloads that somebody was measured by.
-fn measured(results: &Results) -> Vec<Workload> {
-    // How long one takes is not told.
+/// Returns the workloads that have at least one measurement.
+fn measured_workloads(results: &Results) -> Vec<Workload> {
+    // The duration is irrelevant here, because it is not shown.
     let all = workloads::all(Duration::ZERO);
     all.into_iter().filter(|w| results.measurements.iter().any(|m| m.workload == w.name)).collect()
 }
 
-/// A heading and a table with a column per broker; nothing without rows that say something.
+/// Appends a heading and a table with one column per broker. Omits rows without values, and appends nothing if no row
+/// remains.
 pub(crate) fn table(text: &mut String, heading: &str, brokers: &[Broker], rows: Vec<(String, Vec<String>)>) {
-    let mut rows = rows.into_iter().filter(|(_, cells)| cells.iter().any(|cell| cell != NOTHING)).peekable();
+    let mut rows =
+        rows.into_iter().filter(|(_, cells)| cells.iter().any(|cell| cell != EMPTY_CELL)).peekable();
     if rows.peek().is_none() {
         return;
     }
@@ -93,13 +100,13 @@ pub(crate) fn table(text: &mut String, heading: &str, brokers: &[Broker], rows: 
     text.push('\n');
 }
 
-/// A cell without a figure.
-const NOTHING: &str = "–";
+/// The text of a cell without a value.
+const EMPTY_CELL: &str = "–";
 
-/// A cell: median (least–most).
-pub(crate) fn cell(spread: Option<Spread>, digits: usize) -> String {
-    let Some(spread) = spread else { return NOTHING.to_owned() };
-    let number = |figure: f64| thousands(&format!("{figure:.digits$}"));
+/// Formats a cell as `median (min–max)`, or as one number if all values are equal.
+pub(crate) fn cell(spread: Option<Spread>, decimals: usize) -> String {
+    let Some(spread) = spread else { return EMPTY_CELL.to_owned() };
+    let number = |value: f64| thousands(&format!("{value:.decimals$}"));
     if spread.min < spread.max {
         format!("{} ({}–{})", number(spread.median), number(spread.min), number(spread.max))
     } else {
@@ -107,12 +114,12 @@ pub(crate) fn cell(spread: Option<Spread>, digits: usize) -> String {
     }
 }
 
-/// `1234567.8` → `1,234,567.8`.
+/// Inserts thousands separators: `1234567.8` becomes `1,234,567.8`.
 pub(crate) fn thousands(number: &str) -> String {
-    let (whole, rest) = number.find('.').map_or((number, ""), |point| number.split_at(point));
+    let (integer_part, rest) = number.find('.').map_or((number, ""), |point| number.split_at(point));
     let mut text = String::new();
-    for (at, digit) in whole.chars().enumerate() {
-        if at > 0 && (whole.len() - at).is_multiple_of(3) {
+    for (at, digit) in integer_part.chars().enumerate() {
+        if at > 0 && (integer_part.len() - at).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -120,24 +127,22 @@ pub(crate) fn thousands(number: &str) -> String {
     text + rest
 }
 
-/// Writes the page with its plots, and every measurement: these, and what is kept there of runs before.
-pub(crate) fn write(results: Results, out: &Path) -> Result<()> {
-    let results = &Results::kept(out)?.then(results);
-    let workloads = measured(results);
+/// Merges the results with those stored in `out`, then writes the JSON file, the charts and both pages.
+pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
+    // A run without results (`--rounds 0`) only regenerates the pages, so this machine must not be listed.
+    if results.commands().is_empty() {
+        results.about.clear();
+    }
+    let results = &Results::load(out)?.merge(results);
+    let workloads = measured_workloads(results);
     let file = |name: &str, bytes: &[u8]| {
         let path = out.join(name);
         std::fs::write(&path, bytes).with_context(|| format!("writing {}", path.display()))
     };
     std::fs::create_dir_all(out)?;
-    file(FILE, &serde_json::to_vec_pretty(results)?)?;
-    let (head, rest) = include_str!("head.txt").split_once(COMMAND).context("the head of the page")?;
-    let mut page = head.to_owned();
-    for command in results.commands() {
-        let _ = writeln!(page, "{CALL} {command}");
-    }
-    page += rest.trim_start_matches('\n');
-    let _ = writeln!(page, "Measured: {}.\n", results.about.join("; "));
-    let plots: [Plot; 2] = [
+    file(RESULTS_FILE, &serde_json::to_vec_pretty(results)?)?;
+    let mut charts = String::new();
+    let plots: [ChartSpec; 2] = [
         ("benchmarks-throughput.svg", "Confirmed messages/s", Workload::is_saturated, |m| {
             Some(m.report.publish.messages_per_second)
         }),
@@ -148,24 +153,91 @@ pub(crate) fn write(results: Results, out: &Path) -> Result<()> {
             |m| Some(m.report.deliver.as_ref()?.latency_ms.p99),
         ),
     ];
-    for (name, title, wanted, figure) in plots {
+    for (name, title, wanted, metric) in plots {
         let wanted: Vec<&Workload> = workloads.iter().filter(|w| wanted(w)).collect();
         if !wanted.is_empty() {
-            file(name, plot::bars(title, results, &wanted, figure)?.as_bytes())?;
-            let _ = writeln!(page, "![{title}]({name})\n");
+            file(name, plot::bar_chart(title, results, &wanted, metric)?.as_bytes())?;
+            let _ = writeln!(charts, "![{title}]({name})\n");
         }
     }
-    file("benchmarks.md", (page + &tables(results)).as_bytes())
+    file("benchmarks.md", summary_page(results, &charts).as_bytes())?;
+    file("benchmarks-details.md", details_page(results).as_bytes())
 }
 
-/// Stands in the head where the commands go.
-const COMMAND: &str = "COMMANDS";
+/// Renders the summary page. `charts` is the Markdown that embeds the charts.
+fn summary_page(results: &Results, charts: &str) -> String {
+    let mut hardware = String::new();
+    for description in &results.about {
+        let _ = writeln!(hardware, "- {description}");
+    }
+    include_str!("head.txt")
+        .replace("@SUMMARY@", &summary_table(results))
+        .replace("@CHARTS@", charts)
+        .replace("@HARDWARE@", &hardware)
+}
 
-/// How the page calls this program.
-const CALL: &str = "cargo run --release -p quorate-bench --features compare --bin compare --";
+/// Renders the medians of [`SUMMARY_ROWS`], without their ranges.
+fn summary_table(results: &Results) -> String {
+    let brokers = results.brokers();
+    let mut rows = Vec::new();
+    for (title, workload, metric, decimals) in SUMMARY_ROWS {
+        let median_cell = |broker: &Broker| match results.spread(*broker, workload, metric) {
+            Some(Spread { median, .. }) => thousands(&format!("{median:.decimals$}")),
+            None => EMPTY_CELL.to_owned(),
+        };
+        rows.push((title.to_owned(), brokers.iter().map(median_cell).collect::<Vec<String>>()));
+    }
+    let mut text = String::new();
+    table(&mut text, "Summary", &brokers, rows);
+    text
+}
 
-/// What it runs on, as far as the system tells.
-pub(crate) fn machine() -> String {
+/// Renders the page with all tables and the commands that produced them.
+fn details_page(results: &Results) -> String {
+    let mut commands = String::new();
+    for command in results.commands() {
+        let _ = writeln!(commands, "{COMPARE_COMMAND} {command}");
+    }
+    include_str!("details.txt").replace("@COMMANDS@", &commands) + tables(results).trim_end() + "\n"
+}
+
+fn confirm_rate(measurement: &Measurement) -> Option<f64> {
+    Some(measurement.report.publish.messages_per_second)
+}
+
+fn delivery_rate(measurement: &Measurement) -> Option<f64> {
+    Some(measurement.report.deliver.as_ref()?.messages_per_second)
+}
+
+/// The rows of the summary table.
+const SUMMARY_ROWS: [SummaryRow; 10] = [
+    ("Publish, window 1, messages/s", "w1", confirm_rate, 0),
+    ("Publish, window 64, messages/s", "w64", confirm_rate, 0),
+    ("Publish, window 4,096, messages/s", "w4096", confirm_rate, 0),
+    ("Publish 16 KiB, window 64, messages/s", "16k", confirm_rate, 0),
+    ("Publish, deliver and ack, messages/s", "e2e", delivery_rate, 0),
+    ("Fan-out to 50 subscriptions, deliveries/s", "fan50", delivery_rate, 0),
+    (
+        "End-to-end p50 at 1,000 messages/s, ms",
+        "open1k",
+        |m| Some(m.report.deliver.as_ref()?.latency_ms.p50),
+        2,
+    ),
+    (
+        "End-to-end p99 at 1,000 messages/s, ms",
+        "open1k",
+        |m| Some(m.report.deliver.as_ref()?.latency_ms.p99),
+        2,
+    ),
+    ("Node CPU (publish, deliver and ack), µs per message", "e2e", |m| Some(m.costs.node_cpu_us), 1),
+    ("Memory of all nodes (publish, deliver and ack), MB", "e2e", |m| Some(m.costs.memory_megabytes), 0),
+];
+
+/// The command that runs this binary, as shown on the details page.
+const COMPARE_COMMAND: &str = "cargo run --release -p quorate-bench --features compare --bin compare --";
+
+/// Describes the processor and kernel of this machine.
+pub(crate) fn describe_machine() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpu = read("/proc/cpuinfo");
     let model = cpu
@@ -182,7 +254,7 @@ mod tests {
     use super::thousands;
 
     #[test]
-    fn numbers_are_grouped() {
+    fn thousands_separators_are_inserted() {
         assert_eq!(
             ["7", "1234", "123456", "1234567.8"].map(thousands),
             ["7", "1,234", "123,456", "1,234,567.8"]

@@ -1,8 +1,9 @@
-//! What was measured, and medians of it.
+//! The results of all benchmarks, as stored in `benchmarks.json`, and their medians. The field names are part of that
+//! file's format.
 
-use crate::backlog::Backlog;
+use crate::backlog::BacklogResult;
 use crate::brokers::Broker;
-use crate::failover::Outcome;
+use crate::failover::FailoverResult;
 use anyhow::{Context, Result};
 use quorate_bench::Report;
 use quorate_processes::Usage;
@@ -10,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
 
-/// One load against one broker, once.
+/// The result of one workload against one broker in one round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Measurement {
-    /// How this program was called.
+    /// The command-line arguments of the run that produced this result.
     #[serde(default)]
     pub(crate) command: String,
     pub(crate) broker: Broker,
@@ -22,22 +23,23 @@ pub(crate) struct Measurement {
     pub(crate) costs: Costs,
 }
 
-/// What it took.
+/// The resources that a workload used.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Costs {
-    /// CPU of all nodes together per message published.
+    /// CPU time of all nodes per published message, in microseconds.
     pub(crate) node_cpu_us: f64,
-    /// CPU of the load generator per message published.
+    /// CPU time of the load generator per published message, in microseconds.
     pub(crate) client_cpu_us: f64,
-    /// What the nodes handed to the storage layer per message published, as the kernel counts it for processes.
+    /// Bytes that the nodes wrote to storage per published message, according to the kernel's per-process counters.
     pub(crate) written_bytes: f64,
-    /// What the disk wrote per message published, whoever made it do so.
+    /// Bytes written to the block device per published message, including writes of other processes.
     #[serde(default)]
     pub(crate) disk_bytes: Option<f64>,
-    /// What the leader gave to files and sockets per message published, where it matters who leads.
+    /// Bytes that the leader wrote to files and sockets per published message. Set only for workloads that place
+    /// consumers relative to the leader.
     #[serde(default)]
     pub(crate) leader_bytes: Option<f64>,
-    /// Resident memory of all nodes at the end.
+    /// Resident memory of all nodes at the end of the workload.
     pub(crate) memory_megabytes: f64,
 }
 
@@ -56,21 +58,21 @@ impl Costs {
     }
 
     #[expect(clippy::cast_precision_loss, reason = "shown without a fraction")]
-    pub(crate) fn on_disk(&mut self, report: &Report, bytes: Option<u64>) -> &mut Self {
+    pub(crate) fn set_disk_bytes(&mut self, report: &Report, bytes: Option<u64>) -> &mut Self {
         self.disk_bytes = bytes.map(|bytes| bytes as f64 / report.publish.messages.max(1) as f64);
         self
     }
 
     #[expect(clippy::cast_precision_loss, reason = "shown without a fraction")]
-    pub(crate) fn by_leader(&mut self, report: &Report, bytes: Option<f64>) -> &mut Self {
+    pub(crate) fn set_leader_bytes(&mut self, report: &Report, bytes: Option<f64>) -> &mut Self {
         self.leader_bytes = bytes.map(|bytes| bytes / report.publish.messages.max(1) as f64);
         self
     }
 }
 
 impl Measurement {
-    /// For whoever watches.
-    pub(crate) fn line(&self) -> String {
+    /// Formats the result as one line for the terminal.
+    pub(crate) fn summary_line(&self) -> String {
         let publish = &self.report.publish;
         let mut line = format!(
             "{}, {}: {:.0}/s, {:.1} MB/s, p50 {:.2} ms, p99 {:.2} ms",
@@ -87,11 +89,11 @@ impl Measurement {
                 deliver.messages_per_second, deliver.latency_ms.p50, deliver.latency_ms.p99
             );
         }
-        line + &format!("; {:.1} µs a message", self.costs.node_cpu_us)
+        line + &format!("; {:.1} µs of node CPU per message", self.costs.node_cpu_us)
     }
 }
 
-/// The middle of some figures, and their range.
+/// The median and range of a set of values.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Spread {
     pub(crate) median: f64,
@@ -100,32 +102,32 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    /// `None` without figures.
-    pub(crate) fn of(mut figures: Vec<f64>) -> Option<Self> {
-        figures.sort_by(f64::total_cmp);
-        let (min, max) = (*figures.first()?, *figures.last()?);
-        let middle = figures.len() / 2;
-        let upper = *figures.get(middle)?;
-        let lower = *figures.get(figures.len().saturating_sub(1) / 2)?;
+    /// Returns `None` if there are no values.
+    pub(crate) fn of(mut values: Vec<f64>) -> Option<Self> {
+        values.sort_by(f64::total_cmp);
+        let (min, max) = (*values.first()?, *values.last()?);
+        let middle = values.len() / 2;
+        let upper = *values.get(middle)?;
+        let lower = *values.get(values.len().saturating_sub(1) / 2)?;
         Some(Self { median: f64::midpoint(lower, upper), min, max })
     }
 }
 
-/// The file of all results, beside the page.
-pub(crate) const FILE: &str = "benchmarks.json";
+/// The name of the results file in the output directory.
+pub(crate) const RESULTS_FILE: &str = "benchmarks.json";
 
-/// Everything that was measured.
+/// The results of one or more runs.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Results {
-    /// The machines, and the other brokers with their versions.
+    /// Descriptions of the machines, and the versions of the third-party brokers.
     #[serde(default)]
     pub(crate) about: Vec<String>,
     #[serde(default)]
     pub(crate) measurements: Vec<Measurement>,
     #[serde(default)]
-    pub(crate) backlogs: Vec<Backlog>,
+    pub(crate) backlogs: Vec<BacklogResult>,
     #[serde(default)]
-    pub(crate) failovers: Vec<Outcome>,
+    pub(crate) failovers: Vec<FailoverResult>,
 }
 
 impl Results {
@@ -133,9 +135,9 @@ impl Results {
         self.measurements.push(measurement);
     }
 
-    /// What runs before this one have left in a directory; nothing when there were none.
-    pub(crate) fn kept(directory: &Path) -> Result<Self> {
-        let path = directory.join(FILE);
+    /// Loads the results of earlier runs from a directory. Returns empty results if the file does not exist.
+    pub(crate) fn load(directory: &Path) -> Result<Self> {
+        let path = directory.join(RESULTS_FILE);
         match std::fs::read(&path) {
             Ok(bytes) => {
                 serde_json::from_slice(&bytes).with_context(|| format!("reading {}", path.display()))
@@ -145,9 +147,10 @@ impl Results {
         }
     }
 
-    /// These results and those of a later run, which takes the place of what it measured anew: of a workload or a backlog
-    /// for all brokers, because only figures of one run can be compared.
-    pub(crate) fn then(mut self, later: Self) -> Self {
+    /// Merges in the results of a later run. A workload or backlog size that was measured again replaces the old
+    /// results of all brokers, because only numbers from the same run are comparable. Failover results are replaced per
+    /// broker.
+    pub(crate) fn merge(mut self, later: Self) -> Self {
         self.measurements.retain(|old| later.measurements.iter().all(|new| new.workload != old.workload));
         self.backlogs.retain(|old| later.backlogs.iter().all(|new| new.size() != old.size()));
         self.failovers.retain(|old| later.failovers.iter().all(|new| new.broker != old.broker));
@@ -160,7 +163,7 @@ impl Results {
         self
     }
 
-    /// How this program was called for all that, each once.
+    /// Returns the distinct command lines that produced these results.
     pub(crate) fn commands(&self) -> Vec<&str> {
         let mut commands = Vec::new();
         let all = self.measurements.iter().map(|m| &m.command);
@@ -173,21 +176,21 @@ impl Results {
         commands
     }
 
-    /// The spread of a figure over the rounds.
+    /// Returns the median and range of a metric over all rounds.
     pub(crate) fn spread(
         &self,
         broker: Broker,
         workload: &str,
-        figure: impl Fn(&Measurement) -> Option<f64>,
+        metric: impl Fn(&Measurement) -> Option<f64>,
     ) -> Option<Spread> {
-        let ours = self.measurements.iter().filter(|m| m.broker == broker && m.workload == workload);
-        Spread::of(ours.filter_map(figure).collect())
+        let matching = self.measurements.iter().filter(|m| m.broker == broker && m.workload == workload);
+        Spread::of(matching.filter_map(metric).collect())
     }
 
-    /// The brokers whose workloads were measured, in a fixed order.
+    /// Returns the brokers that have workload measurements, in the order of [`Broker::ALL`].
     pub(crate) fn brokers(&self) -> Vec<Broker> {
-        let there = |broker: &Broker| self.measurements.iter().any(|m| m.broker == *broker);
-        Broker::ALL.into_iter().filter(there).collect()
+        let was_measured = |broker: &Broker| self.measurements.iter().any(|m| m.broker == *broker);
+        Broker::ALL.into_iter().filter(was_measured).collect()
     }
 }
 
@@ -196,8 +199,8 @@ mod tests {
     use super::Spread;
 
     #[test]
-    fn the_median_is_the_middle_or_between_the_two_in_the_middle() {
-        let median = |figures: &[f64]| Spread::of(figures.to_vec()).map(|s| s.median);
+    fn median_of_even_count_is_the_mean_of_the_middle_values() {
+        let median = |values: &[f64]| Spread::of(values.to_vec()).map(|s| s.median);
         assert_eq!(median(&[]), None);
         assert_eq!(median(&[3.0]), Some(3.0));
         assert_eq!(median(&[9.0, 1.0, 4.0]), Some(4.0));

@@ -1,58 +1,61 @@
-//! What is measured.
+//! The list of workloads. A workload is a named [`Load`]; its *window* is the maximum number of unconfirmed messages
+//! per producer.
 
 use anyhow::{Result, bail};
-use quorate_bench::{Load, Pace, Until};
+use quorate_bench::{Load, Pace, StopCondition};
 use std::time::Duration;
 
-/// Where consumers attach.
+/// The nodes that consumers attach to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Attach {
-    /// To all nodes in turn.
+pub(crate) enum ConsumerPlacement {
+    /// All nodes, round-robin.
     Anywhere,
-    /// To the node that leads.
+    /// Only the leader.
     Leader,
-    /// To the others.
+    /// Only the followers.
     Followers,
 }
 
-/// One load and what it is called.
+/// A named load.
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
     pub(crate) name: &'static str,
-    /// For people.
+    /// The description shown in tables and charts.
     pub(crate) title: &'static str,
     pub(crate) load: Load,
-    /// Each producer has a connection of its own.
+    /// Whether each producer uses a separate connection.
     pub(crate) own_connections: bool,
-    pub(crate) attach: Attach,
+    pub(crate) consumer_placement: ConsumerPlacement,
 }
 
 impl Workload {
     fn new(name: &'static str, title: &'static str, load: Load) -> Self {
-        Self { name, title, load, own_connections: false, attach: Attach::Anywhere }
+        Self { name, title, load, own_connections: false, consumer_placement: ConsumerPlacement::Anywhere }
     }
 
-    fn attached(self, attach: Attach) -> Self {
-        Self { attach, ..self }
+    fn with_consumers_on(self, consumer_placement: ConsumerPlacement) -> Self {
+        Self { consumer_placement, ..self }
     }
 
-    /// Whether what counts is how fast, not how late.
+    /// Whether the workload publishes as fast as possible to measure throughput, rather than at a fixed rate to measure
+    /// latency.
     pub(crate) fn is_saturated(&self) -> bool {
-        self.load.pace == Pace::Closed
+        self.load.pace == Pace::ClosedLoop
     }
 }
 
-/// Consumers with as much credit as a window of 4,096 can use.
+/// Maximum number of unacked deliveries per consumer. Enough to keep up with a window of 4,096.
 const CREDIT: u32 = 10_000;
 
-/// Every workload.
+/// Returns all workloads, each publishing for `duration`.
 pub(crate) fn all(duration: Duration) -> Vec<Workload> {
-    let load = || Load { topic: "bench".to_owned(), until: Until::Elapsed(duration), ..Load::default() };
+    let load =
+        || Load { topic: "bench".to_owned(), until: StopCondition::Elapsed(duration), ..Load::default() };
     let window = |window| Load { window, ..load() };
     let consumed = |subscriptions, consumers| Load { subscriptions, consumers, credit: CREDIT, ..load() };
-    let at = |per_second, load| Load { pace: Pace::Open { per_second }, window: 65_536, ..load };
-    let paced = |per_second| at(per_second, consumed(1, 1));
-    let beside = |subscriptions| Load { window: 1_024, ..consumed(subscriptions, 1) };
+    let at_rate = |per_second, load| Load { pace: Pace::OpenLoop { per_second }, window: 65_536, ..load };
+    let paced = |per_second| at_rate(per_second, consumed(1, 1));
+    let fan_out = |subscriptions| Load { window: 1_024, ..consumed(subscriptions, 1) };
     let mut connections = Workload::new(
         "connections",
         "1,000 connections, window 4 each",
@@ -70,8 +73,8 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         Workload::new("p8", "8 producers, window 512 each", Load { producers: 8, ..window(512) }),
         Workload::new("p64", "64 producers, window 64 each", Load { producers: 64, ..window(64) }),
         Workload::new("e2e", "publish, deliver, ack: 1 to 1", consumed(1, 1)),
-        Workload::new("e2e1024", "1 to 1, window 1,024", beside(1)),
-        Workload::new("fan5", "fan-out 1 to 5, window 1,024", beside(5)),
+        Workload::new("e2e1024", "1 to 1, window 1,024", fan_out(1)),
+        Workload::new("fan5", "fan-out 1 to 5, window 1,024", fan_out(5)),
         Workload::new("e2e256", "1 to 1, window 256", Load { window: 256, ..consumed(1, 1) }),
         Workload::new(
             "fan50",
@@ -79,29 +82,33 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
             Load { window: 256, credit: 1_000, ..consumed(50, 1) },
         ),
         Workload::new("compete8", "8 competing consumers", consumed(1, 8)),
-        Workload::new("leader1", "1 to 1, consumer on the leader", beside(1)).attached(Attach::Leader),
-        Workload::new("followers1", "1 to 1, consumer on a follower", beside(1)).attached(Attach::Followers),
-        Workload::new("leader5", "1 to 5, consumers on the leader", beside(5)).attached(Attach::Leader),
-        Workload::new("followers5", "1 to 5, consumers on followers", beside(5)).attached(Attach::Followers),
-        Workload::new("pub1k", "1,000 messages/s, publish only", at(1_000, load())),
-        Workload::new("pub5k", "5,000 messages/s, publish only", at(5_000, load())),
+        Workload::new("leader1", "1 to 1, consumer on the leader", fan_out(1))
+            .with_consumers_on(ConsumerPlacement::Leader),
+        Workload::new("followers1", "1 to 1, consumer on a follower", fan_out(1))
+            .with_consumers_on(ConsumerPlacement::Followers),
+        Workload::new("leader5", "1 to 5, consumers on the leader", fan_out(5))
+            .with_consumers_on(ConsumerPlacement::Leader),
+        Workload::new("followers5", "1 to 5, consumers on followers", fan_out(5))
+            .with_consumers_on(ConsumerPlacement::Followers),
+        Workload::new("pub1k", "1,000 messages/s, publish only", at_rate(1_000, load())),
+        Workload::new("pub5k", "5,000 messages/s, publish only", at_rate(5_000, load())),
         Workload::new("open1k", "1,000 messages/s, end to end", paced(1_000)),
         Workload::new("open5k", "5,000 messages/s, end to end", paced(5_000)),
         Workload::new("open10k", "10,000 messages/s, end to end", paced(10_000)),
         Workload::new("open50k", "50,000 messages/s, end to end", paced(50_000)),
-        Workload::new("open1k-fan5", "1,000 messages/s, 1 to 5", at(1_000, consumed(5, 1))),
-        Workload::new("open1k-fan50", "1,000 messages/s, 1 to 50", at(1_000, consumed(50, 1))),
+        Workload::new("open1k-fan5", "1,000 messages/s, 1 to 5", at_rate(1_000, consumed(5, 1))),
+        Workload::new("open1k-fan50", "1,000 messages/s, 1 to 50", at_rate(1_000, consumed(50, 1))),
         Workload::new("topics", "1,000 topics in turn, window 4,096", Load { topics: 1_000, ..load() }),
         connections,
     ]
 }
 
-/// The workloads of these names; all when there is none.
-pub(crate) fn chosen(names: &[String], duration: Duration) -> Result<Vec<Workload>> {
+/// Returns the workloads with the given names, or all workloads if `names` is empty.
+pub(crate) fn select(names: &[String], duration: Duration) -> Result<Vec<Workload>> {
     let all = all(duration);
     if let Some(unknown) = names.iter().find(|name| all.iter().all(|w| w.name != name.as_str())) {
         let known: Vec<_> = all.iter().map(|w| w.name).collect();
-        bail!("there is no workload {unknown:?}: there are {}", known.join(", "));
+        bail!("unknown workload {unknown:?}; valid names: {}", known.join(", "));
     }
     Ok(all.into_iter().filter(|w| names.is_empty() || names.iter().any(|name| name == w.name)).collect())
 }

@@ -1,8 +1,9 @@
-//! NATS JetStream, through async-nats.
+//! The target for NATS JetStream, using the async-nats client.
 //!
-//! A topic is a stream with three replicas on disk and one subject, a subscription is one of its durable consumers.
+//! A topic is a file-backed stream with three replicas and one subject. A subscription is a durable consumer of that
+//! stream.
 
-use crate::target::{Consumer, Delivered, Layout, Producer, Target};
+use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, push};
 use async_nats::jetstream::context::{CreateStreamError, DeleteStreamError, PublishAckFuture, PublishError};
 use async_nats::jetstream::message::PublishMessage;
@@ -18,86 +19,87 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use thiserror::Error;
 
-/// Every message is on so many nodes.
+/// The number of replicas of each stream.
 const REPLICAS: usize = 3;
 
-/// A confirm or an answer may take so long: as long as the load waits for a delivery before it gives up.
+/// The timeout for confirms and requests. Equal to the load's timeout for stalled deliveries.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// So much of a payload tells messages apart, where they have an id.
+/// The number of leading payload bytes that form the message ID, if IDs are enabled.
 const ID_BYTES: usize = 8;
 
-/// A cluster of nats-servers, of which each client prefers one of its own.
+/// A cluster of NATS servers. Producers and consumers are spread over its nodes.
 #[derive(Debug)]
 pub struct JetStream {
     addresses: Vec<String>,
-    /// How many messages the consumers of each subscription may hold together.
+    /// The total credit of the consumers of each subscription.
     credits: Mutex<BTreeMap<String, i64>>,
-    /// Messages have an id.
-    identified: bool,
-    /// Publishers go to the leader, which is this node once there is a stream.
-    at_leader: bool,
+    /// Whether each message is published with an ID.
+    use_message_ids: bool,
+    /// Whether producers connect to the stream's leader. `prepare` stores the leader's index in `leader`.
+    connect_to_leader: bool,
     leader: Mutex<Option<u32>>,
 }
 
-/// What a JetStream client may fail with.
+/// An error of the JetStream client.
 #[derive(Debug, Error)]
 pub enum JetStreamError {
-    /// There is no address to use.
+    /// The list of addresses is empty.
     #[error("no node to connect to")]
     NoNode,
     /// Connecting failed.
     #[error(transparent)]
     Connect(#[from] async_nats::error::Error<ConnectErrorKind>),
-    /// A topic's stream could not be made.
+    /// A topic's stream could not be created.
     #[error(transparent)]
     Create(#[from] CreateStreamError),
     /// A topic's stream could not be deleted.
     #[error(transparent)]
     Delete(#[from] DeleteStreamError),
-    /// A subscription's consumer could not be made.
+    /// A subscription's durable consumer could not be created.
     #[error(transparent)]
     Subscribe(#[from] ConsumerError),
     /// A publish failed.
     #[error(transparent)]
     Publish(#[from] PublishError),
-    /// The messages of a consumer could not be asked for.
+    /// Subscribing to a consumer's messages failed.
     #[error(transparent)]
     Listen(#[from] jetstream::consumer::StreamError),
-    /// A consumer ended.
+    /// Receiving a message failed.
     #[error(transparent)]
     Consume(#[from] push::MessagesError),
-    /// An ack could not be sent, or what was to be acked is no delivery of JetStream.
+    /// An ack could not be sent, or the message is not a JetStream delivery.
     #[error("cannot ack: {0}")]
     Ack(#[source] async_nats::Error),
 }
 
 impl JetStream {
-    /// Producer and consumer `i` use address `i` modulo their number: hand in one per node, as `127.0.0.1:4222`.
+    /// Creates a target from one address per node, such as `127.0.0.1:4222`. Producers and consumers are assigned to
+    /// the addresses round-robin.
     #[must_use]
     pub fn new(addresses: Vec<String>) -> Self {
         Self {
             addresses,
             credits: Mutex::default(),
-            identified: false,
-            at_leader: false,
+            use_message_ids: false,
+            connect_to_leader: false,
             leader: Mutex::default(),
         }
     }
 
-    /// Publishers go to the node that leads the (first) topic's stream once it is prepared, which saves them a hop.
+    /// Makes producers connect to the leader of the first topic's stream, which saves a network hop.
     #[must_use]
-    pub fn at_leader(self) -> Self {
-        Self { at_leader: true, ..self }
+    pub fn publishing_to_leader(self) -> Self {
+        Self { connect_to_leader: true, ..self }
     }
 
-    /// Each message has its first bytes as its id, by which the stream knows what it is sent again.
+    /// Uses the first bytes of each payload as the message ID, so that the stream can deduplicate retries.
     #[must_use]
-    pub fn identified(self) -> Self {
-        Self { identified: true, ..self }
+    pub fn with_message_ids(self) -> Self {
+        Self { use_message_ids: true, ..self }
     }
 
-    /// The index of the node that leads a stream, if it says so.
+    /// Returns the index of the node that leads a stream, or `None` if the leader is unknown.
     async fn leader_of(&self, stream: &Stream) -> Result<Option<u32>, JetStreamError> {
         let leader = stream.cached_info().cluster.as_ref().and_then(|cluster| cluster.leader.as_deref());
         for index in (0..).take(self.addresses.len()) {
@@ -118,13 +120,13 @@ impl JetStream {
         Ok(ContextBuilder::new().timeout(TIMEOUT).build(self.connect(0).await?))
     }
 
-    /// One consumer more: what they all may hold, as the server counts it.
-    fn joined(&self, subscription: &str, credit: u32) -> i64 {
-        // A map of numbers is whole wherever its holder stopped.
+    /// Adds a consumer's credit to its subscription and returns the total. The server limits only the total.
+    fn add_credit(&self, subscription: &str, credit: u32) -> i64 {
+        // A panic cannot leave the map inconsistent, so poisoning is ignored.
         let mut credits = self.credits.lock().unwrap_or_else(PoisonError::into_inner);
-        let all = credits.entry(subscription.to_owned()).or_default();
-        *all += i64::from(credit);
-        *all
+        let total = credits.entry(subscription.to_owned()).or_default();
+        *total += i64::from(credit);
+        *total
     }
 }
 
@@ -137,20 +139,25 @@ impl Target for JetStream {
         let context = self.context().await?;
         for topic in &layout.topics {
             let config = stream::Config {
-                name: name(topic),
+                name: sanitize_name(topic),
                 subjects: vec![topic.clone()],
                 storage: StorageType::File,
                 num_replicas: REPLICAS,
                 ..stream::Config::default()
             };
             let stream = context.create_stream(config).await?;
-            if self.at_leader && layout.topics.first() == Some(topic) {
+            if self.connect_to_leader && layout.topics.first() == Some(topic) {
                 let leader = self.leader_of(&stream).await?;
                 *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = leader;
             }
             for subscription in layout.subscriptions(topic) {
-                // Nobody consumes yet: the server's default stands until somebody does.
-                context.create_consumer_on_stream(durable(&subscription, 0), name(topic)).await?;
+                // 0 selects the server's default limit, which applies until a consumer connects.
+                context
+                    .create_consumer_on_stream(
+                        durable_consumer_config(&subscription, 0),
+                        sanitize_name(topic),
+                    )
+                    .await?;
             }
         }
         Ok(())
@@ -160,11 +167,11 @@ impl Target for JetStream {
         let leader = *self.leader.lock().unwrap_or_else(PoisonError::into_inner);
         let context = ContextBuilder::new()
             .timeout(TIMEOUT)
-            // The client's own window: a publish waits for room, its confirm makes room when it resolves.
+            // Use the client's own window: a publish waits for a free slot, and a resolved confirm frees one.
             .max_ack_inflight(window as usize)
             .backpressure_on_inflight(true)
             .build(self.connect(leader.unwrap_or(index)).await?);
-        Ok(JetStreamProducer { context: Arc::new(context), identified: self.identified })
+        Ok(JetStreamProducer { context: Arc::new(context), use_message_ids: self.use_message_ids })
     }
 
     async fn consumer(
@@ -175,35 +182,35 @@ impl Target for JetStream {
     ) -> Result<JetStreamConsumer, JetStreamError> {
         let client = self.connect(index).await?;
         let context = ContextBuilder::new().timeout(TIMEOUT).build(client.clone());
-        // As `Layout` makes the names of subscriptions.
+        // `Layout` names subscriptions `TOPIC.NUMBER`.
         let topic = subscription.rsplit_once('.').map_or(subscription, |(topic, _)| topic);
-        let config = durable(subscription, self.joined(subscription, credit));
-        let consumer = context.create_consumer_on_stream(config, name(topic)).await?;
-        Ok(JetStreamConsumer { client, messages: consumer.messages().await?, held: None })
+        let config = durable_consumer_config(subscription, self.add_credit(subscription, credit));
+        let consumer = context.create_consumer_on_stream(config, sanitize_name(topic)).await?;
+        Ok(JetStreamConsumer { client, messages: consumer.messages().await?, unacked: None })
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), JetStreamError> {
         self.credits.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let context = self.context().await?;
         for topic in &layout.topics {
-            // With its consumers.
-            context.delete_stream(name(topic)).await?;
+            // Deleting a stream also deletes its consumers.
+            context.delete_stream(sanitize_name(topic)).await?;
         }
         Ok(())
     }
 }
 
-/// Streams and consumers may not have dots in their names.
-fn name(of: &str) -> String {
-    of.replace('.', "_")
+/// Replaces dots, which are not allowed in the names of streams and consumers.
+fn sanitize_name(name: &str) -> String {
+    name.replace('.', "_")
 }
 
-/// A consumer that the server pushes to; several clients share what it gets.
-fn durable(subscription: &str, max_ack_pending: i64) -> push::Config {
+/// Returns the configuration of a durable push consumer whose messages are shared among its clients.
+fn durable_consumer_config(subscription: &str, max_ack_pending: i64) -> push::Config {
     push::Config {
-        durable_name: Some(name(subscription)),
+        durable_name: Some(sanitize_name(subscription)),
         deliver_subject: format!("deliver.{subscription}"),
-        deliver_group: Some(name(subscription)),
+        deliver_group: Some(sanitize_name(subscription)),
         deliver_policy: DeliverPolicy::All,
         ack_policy: AckPolicy::Explicit,
         max_ack_pending,
@@ -211,17 +218,17 @@ fn durable(subscription: &str, max_ack_pending: i64) -> push::Config {
     }
 }
 
-/// A publisher.
+/// A connection that publishes to JetStream.
 #[derive(Debug)]
 pub struct JetStreamProducer {
     context: Arc<jetstream::Context>,
-    identified: bool,
+    use_message_ids: bool,
 }
 
 /// Resolves once the stream's leader and a follower have the message.
 pub struct JetStreamConfirm {
     ack: <PublishAckFuture as IntoFuture>::IntoFuture,
-    /// The connection ends with its last user: it must outlive the producer.
+    /// Keeps the connection open if the producer is dropped before this confirm resolves.
     _context: Arc<jetstream::Context>,
 }
 
@@ -238,14 +245,14 @@ impl Producer for JetStreamProducer {
     type Error = JetStreamError;
     type Confirm = JetStreamConfirm;
 
-    /// To the topic's only subject: the one that is given is for brokers that have topics and subjects.
+    /// Publishes to the stream's only subject, which is the topic name. The subject argument is ignored.
     async fn send(
         &mut self,
         topic: &str,
         _: &str,
         payload: Bytes,
     ) -> Result<JetStreamConfirm, JetStreamError> {
-        let message = match self.identified {
+        let message = match self.use_message_ids {
             true => PublishMessage::build().message_id(format!("{:x?}", payload.get(..ID_BYTES))),
             false => PublishMessage::build(),
         };
@@ -254,37 +261,37 @@ impl Producer for JetStreamProducer {
     }
 }
 
-/// A consumer.
+/// A connection that consumes from JetStream.
 pub struct JetStreamConsumer {
     client: Client,
     messages: push::Messages,
-    /// Came, but its ack is not sent yet.
-    held: Option<Message>,
+    /// A received message whose ack has not been sent yet. Storing it here makes `next` cancel safe.
+    unacked: Option<Message>,
 }
 
 impl JetStreamConsumer {
-    async fn acked(&mut self) -> Result<Option<Delivered>, JetStreamError> {
-        if self.held.is_none() {
-            self.held = self.messages.next().await.transpose()?;
+    async fn next_and_ack(&mut self) -> Result<Option<DeliveredMessage>, JetStreamError> {
+        if self.unacked.is_none() {
+            self.unacked = self.messages.next().await.transpose()?;
         }
-        if let Some(message) = &self.held {
+        if let Some(message) = &self.unacked {
             message.ack().await.map_err(JetStreamError::Ack)?;
         }
-        let Some(message) = self.held.take() else { return Ok(None) };
+        let Some(message) = self.unacked.take() else { return Ok(None) };
         let redelivered = message.info().map_err(JetStreamError::Ack)?.delivered > 1;
-        Ok(Some(Delivered { payload: message.message.payload, redelivered }))
+        Ok(Some(DeliveredMessage { payload: message.message.payload, redelivered }))
     }
 }
 
 impl Consumer for JetStreamConsumer {
     type Error = JetStreamError;
 
-    async fn next(&mut self) -> Option<Result<Delivered, JetStreamError>> {
-        self.acked().await.transpose()
+    async fn next(&mut self) -> Option<Result<DeliveredMessage, JetStreamError>> {
+        self.next_and_ack().await.transpose()
     }
 
     async fn close(self) {
-        // So that the acks are out; a lost connection has lost them, which the server copes with.
+        // Send the buffered acks. If the connection is lost, the server redelivers those messages.
         let _ = self.client.flush().await;
     }
 }

@@ -1,4 +1,4 @@
-//! What can be measured.
+//! Implementations of [`Target`](crate::Target). All except Quorate need the feature `compare`.
 
 #[cfg(feature = "compare")]
 mod floor;
@@ -9,7 +9,7 @@ mod quorate;
 mod rabbitmq;
 
 #[cfg(feature = "compare")]
-pub use floor::{FLOOR_FILE_BYTES, Floor, FloorError, FloorNode, serve};
+pub use floor::{FLOOR_FILE_BYTES, Floor, FloorConfig, FloorError, serve};
 #[cfg(feature = "compare")]
 pub use jetstream::{JetStream, JetStreamError};
 pub use quorate::{Quorate, QuorateError};

@@ -1,6 +1,6 @@
-//! Quorate itself, through its public client.
+//! The target for Quorate, using its public Rust client.
 
-use crate::target::{Consumer, Delivered, Layout, Producer, Target};
+use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use bytes::Bytes;
 use quorate_client::{
     CallError, Client, ConnectError, ConsumeError, ConsumerOptions, Message, PublishError, Publisher,
@@ -10,64 +10,66 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use thiserror::Error;
 
-/// Of a topic that keeps its messages: more than any load publishes.
-const KEPT_BYTES: u64 = 1 << 40;
+/// The retention limit of topics that retain their messages. Larger than any load publishes.
+const RETENTION_BYTES: u64 = 1 << 40;
 
-/// A cluster, reached through clients of which each prefers a node of its own.
+/// A Quorate cluster. Producers and consumers are spread over the given clients.
 #[derive(Clone, Debug)]
 pub struct Quorate {
     clients: Vec<Client>,
-    /// For consumers, where they differ.
+    /// The clients for consumers. If empty, consumers use `clients`.
     consumers: Vec<Client>,
-    /// Topics without a subscription keep their messages.
-    keeps: bool,
+    /// Whether topics without a subscription retain their messages.
+    retain_unconsumed: bool,
 }
 
-/// What a Quorate client may fail with.
+/// An error of the Quorate client.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum QuorateError {
-    /// There is no client to use.
+    /// The list of clients is empty.
     #[error("no node to connect to")]
     NoNode,
     /// Connecting failed.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// A topic or subscription could not be made or removed.
+    /// A topic or subscription could not be created or deleted.
     #[error(transparent)]
     Call(#[from] CallError),
     /// A publish failed.
     #[error(transparent)]
     Publish(#[from] PublishError),
-    /// A consumer ended.
+    /// A consumer failed.
     #[error(transparent)]
     Consume(#[from] ConsumeError),
 }
 
 impl Quorate {
-    /// Producer and consumer `i` use client `i` modulo their number: hand in one per node to use all nodes.
+    /// Creates a target that assigns producers and consumers to the clients round-robin. Pass one client per node to
+    /// use all nodes.
     #[must_use]
     pub fn new(clients: Vec<Client>) -> Self {
-        Self { clients, consumers: Vec::new(), keeps: false }
+        Self { clients, consumers: Vec::new(), retain_unconsumed: false }
     }
 
-    /// Consumers use these clients instead, in turns: each of them knows one node only, if it matters which.
+    /// Assigns consumers to these clients instead. To pin consumers to certain nodes, give each client one address.
     #[must_use]
     pub fn consumers(self, consumers: Vec<Client>) -> Self {
         Self { consumers, ..self }
     }
 
-    /// A topic without a subscription keeps its messages, as other brokers do: else they are for nobody, and go as soon as they are stored.
+    /// Makes topics without a subscription retain their messages, as the other brokers do. By default Quorate removes
+    /// such messages as soon as they are stored.
     #[must_use]
-    pub fn keeping(self) -> Self {
-        Self { keeps: true, ..self }
+    pub fn with_retention(self) -> Self {
+        Self { retain_unconsumed: true, ..self }
     }
 
     fn client(&self, index: u32) -> Result<&Client, QuorateError> {
-        turn(&self.clients, index)
+        pick_round_robin(&self.clients, index)
     }
 }
 
-fn turn(clients: &[Client], index: u32) -> Result<&Client, QuorateError> {
+fn pick_round_robin(clients: &[Client], index: u32) -> Result<&Client, QuorateError> {
     let index = (index as usize).checked_rem(clients.len());
     index.and_then(|i| clients.get(i)).ok_or(QuorateError::NoNode)
 }
@@ -79,7 +81,8 @@ impl Target for Quorate {
 
     async fn prepare(&self, layout: &Layout) -> Result<(), QuorateError> {
         let client = self.client(0)?;
-        let retention_bytes = (self.keeps && layout.subscriptions == 0).then_some(KEPT_BYTES);
+        let retention_bytes =
+            (self.retain_unconsumed && layout.subscriptions == 0).then_some(RETENTION_BYTES);
         for topic in &layout.topics {
             client.create_topic(topic, v1::TopicConfig { retention_bytes, ..Default::default() }).await?;
             for subscription in layout.subscriptions(topic) {
@@ -103,7 +106,7 @@ impl Target for Quorate {
     ) -> Result<QuorateConsumer, QuorateError> {
         let clients = if self.consumers.is_empty() { &self.clients } else { &self.consumers };
         let options = ConsumerOptions { credit, ..ConsumerOptions::default() };
-        Ok(QuorateConsumer(turn(clients, index)?.consume(subscription, options).await?))
+        Ok(QuorateConsumer(pick_round_robin(clients, index)?.consume(subscription, options).await?))
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), QuorateError> {
@@ -118,11 +121,11 @@ impl Target for Quorate {
     }
 }
 
-/// A publisher.
+/// A publisher of the Quorate client.
 #[derive(Debug)]
 pub struct QuorateProducer(Publisher);
 
-/// Resolves with the receipt, which nobody needs here.
+/// Resolves when the message is confirmed, and discards the receipt.
 #[derive(Debug)]
 pub struct Confirm(quorate_client::Confirmation);
 
@@ -144,21 +147,21 @@ impl Producer for QuorateProducer {
     }
 }
 
-/// A consumer.
+/// A consumer of the Quorate client.
 #[derive(Debug)]
 pub struct QuorateConsumer(quorate_client::Consumer);
 
 impl Consumer for QuorateConsumer {
     type Error = QuorateError;
 
-    async fn next(&mut self) -> Option<Result<Delivered, QuorateError>> {
+    async fn next(&mut self) -> Option<Result<DeliveredMessage, QuorateError>> {
         let delivery = match self.0.next().await? {
             Ok(delivery) => delivery,
             Err(error) => return Some(Err(error.into())),
         };
-        // Dropping the future does not take the ack back.
+        // The ack is sent even though its future is dropped.
         drop(delivery.ack());
-        Some(Ok(Delivered { redelivered: delivery.attempt > 1, payload: delivery.message.payload }))
+        Some(Ok(DeliveredMessage { redelivered: delivery.attempt > 1, payload: delivery.message.payload }))
     }
 
     async fn close(self) {

@@ -1,13 +1,14 @@
-//! RabbitMQ, through lapin, by AMQP 0-9-1.
+//! The target for RabbitMQ, using AMQP 0-9-1 through the lapin client.
 //!
-//! A topic is a fanout exchange. What stands behind it depends on the kind of queue:
-//! - Quorum: one queue per subscription; with no subscription one, so that a confirm stands for a stored message.
-//! - Stream: one, which every subscription reads from its first message: that is what streams are for. Nothing about a
-//!   reader is stored, so its acks are only credit.
+//! A topic is a fanout exchange. The queues that are bound to it depend on [`RabbitMqKind`]:
+//! - Quorum: one queue per subscription. A topic without subscriptions gets one queue too, so that a confirm always
+//!   means that the message was stored.
+//! - Stream: one stream, which every subscription reads from the start. The broker does not store a reader's position,
+//!   so acks only return credit.
 //!
-//! Deliveries are acked together, every [`ACK_EVERY`] and whenever no delivery waits.
+//! Acks are batched: one is sent after [`ACK_BATCH_MAX`] deliveries, and whenever no further delivery is waiting.
 
-use crate::target::{Consumer, Delivered, Layout, Producer, Target};
+use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use lapin::message::Delivery;
@@ -24,65 +25,67 @@ use std::task::{Context, Poll, Waker, ready};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// So many deliveries are acked at once while there are more: far fewer than any credit that lets a consumer be busy.
-const ACK_EVERY: u32 = 64;
+/// The maximum number of deliveries per ack. Much smaller than a typical credit, so that batching does not stall a
+/// consumer.
+const ACK_BATCH_MAX: u32 = 64;
 
-/// AMQP 0-9-1 §1.8.3.2: the broker keeps the message over a restart.
+/// The delivery mode for messages that survive a broker restart (AMQP 0-9-1 §1.8.3.2).
 const PERSISTENT: u8 = 2;
 
-/// What stores the messages.
+/// The RabbitMQ queue type that stores the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RabbitMqKind {
     /// Queues replicated by Raft.
     Quorum,
-    /// A replicated log that is read without taking away.
+    /// A replicated log. Consuming does not remove messages.
     Stream,
 }
 
-/// A cluster, of whose nodes each client prefers one of its own.
+/// A RabbitMQ cluster. Producers and consumers are spread over its nodes.
 #[derive(Debug)]
 pub struct RabbitMq {
     addresses: Vec<String>,
     kind: RabbitMqKind,
-    /// Subscriptions to streams that are read.
-    read: Mutex<BTreeSet<String>>,
+    /// The stream subscriptions that already have a consumer.
+    consumed_subscriptions: Mutex<BTreeSet<String>>,
 }
 
-/// What a RabbitMQ client may fail with.
+/// An error of the RabbitMQ client.
 #[derive(Debug, Error)]
 pub enum RabbitMqError {
-    /// There is no address to use.
+    /// The list of addresses is empty.
     #[error("no node to connect to")]
     NoNode,
-    /// The client or the broker says so.
+    /// The client library or the broker reported an error.
     #[error(transparent)]
     Client(#[from] lapin::Error),
     /// The broker did not store a message.
     #[error("the broker refused a message")]
     Refused,
-    /// Readers of a stream do not share its messages.
-    #[error("a stream's subscription can have one consumer, and {subscription} has one")]
+    /// A second consumer was requested for a stream subscription. Stream readers cannot share messages.
+    #[error("subscription {subscription} already has a consumer, and a stream supports only one")]
     SecondReader {
-        /// Which one.
+        /// The name of the subscription.
         subscription: String,
     },
 }
 
 impl RabbitMq {
-    /// Producer and consumer `i` use address `i` modulo their number: hand in one per node, as `127.0.0.1:5672`.
+    /// Creates a target from one address per node, such as `127.0.0.1:5672`. Producers and consumers are assigned to
+    /// the addresses round-robin.
     #[must_use]
     pub fn new(addresses: Vec<String>, kind: RabbitMqKind) -> Self {
-        Self { addresses, kind, read: Mutex::default() }
+        Self { addresses, kind, consumed_subscriptions: Mutex::default() }
     }
 
-    async fn connect(&self, index: u32) -> Result<Open, RabbitMqError> {
+    async fn connect(&self, index: u32) -> Result<OpenChannel, RabbitMqError> {
         let index = (index as usize).checked_rem(self.addresses.len());
         let address = index.and_then(|i| self.addresses.get(i)).ok_or(RabbitMqError::NoNode)?;
         // %2f: the default virtual host.
         let uri = format!("amqp://{address}/%2f");
         let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
         let channel = connection.create_channel().await?;
-        Ok(Open { connection, channel })
+        Ok(OpenChannel { connection, channel })
     }
 
     /// The queues of a topic.
@@ -93,17 +96,18 @@ impl RabbitMq {
         }
     }
 
-    /// Where a subscription's messages are.
+    /// Returns the queue that holds a subscription's messages. For a stream, also registers its only consumer.
     fn queue<'a>(&self, subscription: &'a str) -> Result<&'a str, RabbitMqError> {
         if self.kind == RabbitMqKind::Quorum {
             return Ok(subscription);
         }
-        // A set of names is whole wherever its holder stopped.
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        if !read.insert(subscription.to_owned()) {
+        // A panic cannot leave the set inconsistent, so poisoning is ignored.
+        let mut consumed_subscriptions =
+            self.consumed_subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
+        if !consumed_subscriptions.insert(subscription.to_owned()) {
             return Err(RabbitMqError::SecondReader { subscription: subscription.to_owned() });
         }
-        // As `Layout` makes the names of subscriptions.
+        // `Layout` names subscriptions `TOPIC.NUMBER`.
         Ok(subscription.rsplit_once('.').map_or(subscription, |(topic, _)| topic))
     }
 }
@@ -114,19 +118,19 @@ impl Target for RabbitMq {
     type Consumer = RabbitMqConsumer;
 
     async fn prepare(&self, layout: &Layout) -> Result<(), RabbitMqError> {
-        let Open { connection, channel } = self.connect(0).await?;
+        let OpenChannel { connection, channel } = self.connect(0).await?;
         let kind = match self.kind {
             RabbitMqKind::Quorum => "quorum",
             RabbitMqKind::Stream => "stream",
         };
         for topic in &layout.topics {
             let durable = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
-            let exchange = short(topic);
+            let exchange = short_string(topic);
             channel
                 .exchange_declare(exchange.clone(), ExchangeKind::Fanout, durable, FieldTable::default())
                 .await?;
             for queue in self.queues(topic, layout) {
-                let (queue, kind) = (short(&queue), table("x-queue-type", kind));
+                let (queue, kind) = (short_string(&queue), field_table("x-queue-type", kind));
                 channel.queue_declare(queue.clone(), QueueDeclareOptions::durable(), kind).await?;
                 let (key, options) = (ShortString::default(), QueueBindOptions::default());
                 channel.queue_bind(queue, exchange.clone(), key, options, FieldTable::default()).await?;
@@ -150,26 +154,26 @@ impl Target for RabbitMq {
     ) -> Result<RabbitMqConsumer, RabbitMqError> {
         let queue = self.queue(subscription)?;
         let open = self.connect(index).await?;
-        // The protocol has no larger one.
+        // AMQP's prefetch count has 16 bits.
         let prefetch = u16::try_from(credit).unwrap_or(u16::MAX);
         open.channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
         let arguments = match self.kind {
             RabbitMqKind::Quorum => FieldTable::default(),
-            RabbitMqKind::Stream => table("x-stream-offset", "first"),
+            RabbitMqKind::Stream => field_table("x-stream-offset", "first"),
         };
-        // The broker makes up its name.
+        // With an empty consumer tag, the broker generates one.
         let (tag, options) = (ShortString::default(), BasicConsumeOptions::default());
-        let deliveries = open.channel.basic_consume(short(queue), tag, options, arguments).await?;
-        Ok(RabbitMqConsumer { open, deliveries, last: 0, unacked: 0 })
+        let deliveries = open.channel.basic_consume(short_string(queue), tag, options, arguments).await?;
+        Ok(RabbitMqConsumer { open, deliveries, last_tag: 0, unacked: 0 })
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), RabbitMqError> {
-        self.read.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        let Open { connection, channel } = self.connect(0).await?;
+        self.consumed_subscriptions.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        let OpenChannel { connection, channel } = self.connect(0).await?;
         for topic in &layout.topics {
-            channel.exchange_delete(short(topic), ExchangeDeleteOptions::default()).await?;
+            channel.exchange_delete(short_string(topic), ExchangeDeleteOptions::default()).await?;
             for queue in self.queues(topic, layout) {
-                channel.queue_delete(short(&queue), QueueDeleteOptions::default()).await?;
+                channel.queue_delete(short_string(&queue), QueueDeleteOptions::default()).await?;
             }
         }
         close(&connection).await;
@@ -178,38 +182,38 @@ impl Target for RabbitMq {
 }
 
 /// A connection and its only channel.
-struct Open {
-    /// Closes when it is dropped.
+struct OpenChannel {
+    /// Dropping it closes the connection.
     connection: Connection,
     channel: Channel,
 }
 
-/// In good order. What is gone already needs no closing.
+/// Closes the connection gracefully. Errors are ignored, because the connection may be closed already.
 async fn close(connection: &Connection) {
     // AMQP 0-9-1 §1.2: 200, the reply code of success.
     let _ = connection.close(200, ShortString::default()).await;
 }
 
-fn short(name: &str) -> ShortString {
+fn short_string(name: &str) -> ShortString {
     ShortString::from(name)
 }
 
-fn table(key: &str, value: &str) -> FieldTable {
+fn field_table(key: &str, value: &str) -> FieldTable {
     let mut table = FieldTable::default();
-    table.insert(short(key), AMQPValue::LongString(value.into()));
+    table.insert(short_string(key), AMQPValue::LongString(value.into()));
     table
 }
 
-/// A publisher.
+/// A connection that publishes to RabbitMQ.
 pub struct RabbitMqProducer {
-    open: Open,
+    open: OpenChannel,
     window: Arc<Semaphore>,
 }
 
 /// Resolves once the broker confirms the message.
 pub struct RabbitMqConfirm {
     published: Pin<Box<dyn Future<Output = lapin::Result<Confirmation>> + Send>>,
-    /// Its place in the window.
+    /// The message's slot in the window, released when the confirm is dropped.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -232,16 +236,17 @@ impl Producer for RabbitMqProducer {
         subject: &str,
         payload: Bytes,
     ) -> Result<RabbitMqConfirm, RabbitMqError> {
-        // Nobody closes the window.
+        // Acquiring cannot fail, because the semaphore is never closed.
         let permit = Arc::clone(&self.window).acquire_owned().await.ok();
-        let (channel, exchange, key) = (self.open.channel.clone(), short(topic), short(subject));
+        let (channel, exchange, key) =
+            (self.open.channel.clone(), short_string(topic), short_string(subject));
         let mut published = Box::pin(async move {
             let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
             let options = BasicPublishOptions::default();
             channel.basic_publish(exchange, key, options, &payload, properties).await?.await
         });
-        // The first poll queues the message; the client then waits until its thread has written it, which a producer with
-        // a window need not do.
+        // The first poll queues the message. lapin then waits until its I/O thread has written it, but the producer can
+        // continue with the next message.
         match published.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => Ok(RabbitMqConfirm { published, _permit: permit }),
             Poll::Ready(ready) => {
@@ -252,39 +257,41 @@ impl Producer for RabbitMqProducer {
     }
 }
 
-/// A consumer.
+/// A connection that consumes from RabbitMQ.
 pub struct RabbitMqConsumer {
-    open: Open,
+    open: OpenChannel,
     deliveries: lapin::Consumer,
     /// The tag of the last delivery.
-    last: u64,
+    last_tag: u64,
     unacked: u32,
 }
 
 impl RabbitMqConsumer {
-    /// Sends one ack for all that came. That nothing comes of it shows as the end of the deliveries.
+    /// Acks all deliveries so far with one frame. If the ack fails, the stream of deliveries ends.
     fn ack(&mut self) {
         if std::mem::take(&mut self.unacked) > 0 {
-            // The first poll queues it.
-            drop(self.open.channel.basic_ack(self.last, BasicAckOptions { multiple: true }).now_or_never());
+            // The first poll queues the ack.
+            drop(
+                self.open.channel.basic_ack(self.last_tag, BasicAckOptions { multiple: true }).now_or_never(),
+            );
         }
     }
 
-    fn delivered(&mut self, delivery: Delivery) -> Delivered {
+    fn record_delivery(&mut self, delivery: Delivery) -> DeliveredMessage {
         let Delivery { delivery_tag, redelivered, data, .. } = delivery;
-        self.last = delivery_tag;
+        self.last_tag = delivery_tag;
         self.unacked += 1;
-        if self.unacked >= ACK_EVERY {
+        if self.unacked >= ACK_BATCH_MAX {
             self.ack();
         }
-        Delivered { payload: data.into(), redelivered }
+        DeliveredMessage { payload: data.into(), redelivered }
     }
 }
 
 impl Consumer for RabbitMqConsumer {
     type Error = RabbitMqError;
 
-    async fn next(&mut self) -> Option<Result<Delivered, RabbitMqError>> {
+    async fn next(&mut self) -> Option<Result<DeliveredMessage, RabbitMqError>> {
         let next = match self.deliveries.next().now_or_never() {
             Some(next) => next,
             None => {
@@ -293,7 +300,7 @@ impl Consumer for RabbitMqConsumer {
             }
         };
         Some(match next? {
-            Ok(delivery) => Ok(self.delivered(delivery)),
+            Ok(delivery) => Ok(self.record_delivery(delivery)),
             Err(error) => Err(error.into()),
         })
     }

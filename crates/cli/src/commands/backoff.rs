@@ -1,12 +1,12 @@
-//! A subscription's backoff as it is typed and shown: `fixed:5s`, `linear:1s:1m`, `exponential:1s:10m`.
+//! Parses and formats a subscription's redelivery backoff: `fixed:5s`, `linear:1s:1m`, `exponential:1s:10m`.
 
 use quorate_client::v1::{Backoff, ExponentialBackoff, LinearBackoff, backoff::Kind};
 use std::time::Duration;
 
-/// Reads what was typed.
+/// Parses the value of `--backoff`.
 ///
 /// # Errors
-/// What is wrong with it, for people.
+/// A message for the user if the text is not a valid backoff.
 pub(super) fn parse(text: &str) -> Result<Backoff, String> {
     let ms = |text: &str| {
         let duration = humantime::parse_duration(text).map_err(|e| format!("{text:?}: {e}"))?;
@@ -19,13 +19,13 @@ pub(super) fn parse(text: &str) -> Result<Backoff, String> {
         ["exponential", first, max] => {
             Kind::Exponential(ExponentialBackoff { first_ms: ms(first)?, max_ms: ms(max)? })
         }
-        _ => return Err("say none, fixed:DELAY, linear:STEP:MAX or exponential:FIRST:MAX".to_owned()),
+        _ => return Err("expected none, fixed:DELAY, linear:STEP:MAX or exponential:FIRST:MAX".to_owned()),
     };
     Ok(Backoff { kind: Some(kind) })
 }
 
 /// Formats a backoff as it is typed on the command line, or as `none`.
-pub(super) fn show(backoff: Option<&Backoff>) -> String {
+pub(super) fn format_backoff(backoff: Option<&Backoff>) -> String {
     let duration =
         |ms: u64| humantime::format_duration(Duration::from_millis(ms)).to_string().replace(' ', "");
     match backoff.and_then(|backoff| backoff.kind.as_ref()) {
@@ -41,15 +41,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_can_be_typed() {
+    fn formatted_backoff_round_trips() {
         for text in ["none", "fixed:5s", "linear:1s500ms:1m", "exponential:1s:1day"] {
-            assert_eq!(show(Some(&parse(text).unwrap())), text);
+            assert_eq!(format_backoff(Some(&parse(text).unwrap())), text);
         }
-        assert_eq!(show(None), "none");
+        assert_eq!(format_backoff(None), "none");
     }
 
     #[test]
-    fn what_is_no_backoff_is_refused() {
+    fn invalid_backoff_is_rejected() {
         for text in ["", "5s", "fixed", "fixed:5", "linear:1s", "exponential:1s:2s:3s", "cubic:1s:2s"] {
             assert!(parse(text).is_err(), "{text}");
         }

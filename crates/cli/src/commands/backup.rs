@@ -1,15 +1,16 @@
-//! `quorate backup`
+//! `quorate backup`: writes a copy of namespaces to a file or to standard output.
 
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::partial_file::{partial_path, sync_and_rename};
 use crate::terminal;
 use clap::Args;
-use quorate_client::{BackupError, BackupWriter, Client, CopiedNamespace, CopySource, FormatError};
+use quorate_client::{BackupError, BackupSource, BackupWriter, Client, FormatError, NamespaceSummary};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -53,8 +54,8 @@ pub(crate) struct BackupArgs {
 }
 
 impl BackupArgs {
-    fn source(&self) -> CopySource {
-        if self.from_replica { CopySource::Replica } else { CopySource::Majority }
+    fn source(&self) -> BackupSource {
+        if self.from_replica { BackupSource::Replica } else { BackupSource::Majority }
     }
 }
 
@@ -62,47 +63,46 @@ pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure>
     if args.file == Path::new("-") {
         if std::io::stdout().is_terminal() {
             return Err(Failure::Usage(
-                "a backup is no text: give --file PATH, or send it elsewhere".to_owned(),
+                "refusing to write a binary backup to the terminal; use --file PATH or a pipe".to_owned(),
             ));
         }
-        let (namespaces, _) = take(&args, tokio::io::stdout(), output).await?;
-        output.note(text(&namespaces, "standard output"));
+        let (namespaces, _) = write_backup(&args, tokio::io::stdout(), output).await?;
+        output.note(summary(&namespaces, "standard output"));
         return Ok(());
     }
-    let part = partial(&args.file);
-    let unusable = |source| Failure::Directory { path: part.clone(), source };
-    let file = File::create(&part).await.map_err(unusable)?;
-    match written(&args, file, output).await {
+    let temporary_path = partial_path(&args.file);
+    let unusable = |source| Failure::Directory { path: temporary_path.clone(), source };
+    let file = File::create(&temporary_path).await.map_err(unusable)?;
+    match write_file(&args, file, output).await {
         Ok(namespaces) => {
-            tokio::fs::rename(&part, &args.file).await.map_err(unusable)?;
             let name = args.file.display().to_string();
-            output.result(text(&namespaces, &name), &json!({ "file": name, "namespaces": namespaces }))
+            output.result(summary(&namespaces, &name), &json!({ "file": name, "namespaces": namespaces }))
         }
         Err(failure) => {
-            // It is of no use; that it could not be deleted is of less.
-            drop(tokio::fs::remove_file(&part).await);
+            // The partial file is useless. The backup's error matters more than a failure to delete the file.
+            drop(tokio::fs::remove_file(&temporary_path).await);
             Err(failure)
         }
     }
 }
 
-async fn written(args: &BackupArgs, file: File, output: Output) -> Result<Vec<CopiedNamespace>, Failure> {
-    let (namespaces, file) = take(args, BufWriter::new(file), output).await?;
-    file.into_inner().sync_all().await.map_err(Failure::Output)?;
+async fn write_file(args: &BackupArgs, file: File, output: Output) -> Result<Vec<NamespaceSummary>, Failure> {
+    let (namespaces, file) = write_backup(args, BufWriter::new(file), output).await?;
+    sync_and_rename(file, &args.file).await.map_err(Failure::Output)?;
     Ok(namespaces)
 }
 
-async fn take<W: AsyncWrite + Unpin>(
+async fn write_backup<W: AsyncWrite + Unpin>(
     args: &BackupArgs,
     out: W,
     output: Output,
-) -> Result<(Vec<CopiedNamespace>, W), Failure> {
+) -> Result<(Vec<NamespaceSummary>, W), Failure> {
     let client = connect(&args.client).await?;
     let cluster = client.status().await?.cluster_id;
     let now = SystemClock.now().get();
     let mut backup = BackupWriter::begin(out, &cluster, now).await.map_err(BackupError::from)?;
-    let spinner = output.spinner("copying");
-    for namespace in wanted(args, &client).await? {
+    let spinner = output.spinner("backing up");
+    for namespace in selected_namespaces(args, &client).await? {
         let progress = |bytes: u64| {
             spinner.set_message(terminal::escape_line(&format!("{namespace}: {} KiB", bytes >> 10)))
         };
@@ -112,7 +112,7 @@ async fn take<W: AsyncWrite + Unpin>(
     Ok(backup.end().await.map_err(BackupError::from)?)
 }
 
-async fn wanted(args: &BackupArgs, client: &Client) -> Result<Vec<String>, Failure> {
+async fn selected_namespaces(args: &BackupArgs, client: &Client) -> Result<Vec<String>, Failure> {
     if args.all && args.from_replica {
         let known = client.status().await?.groups.into_iter().map(|group| group.namespace);
         return Ok(known.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>().into_iter().collect());
@@ -121,48 +121,39 @@ async fn wanted(args: &BackupArgs, client: &Client) -> Result<Vec<String>, Failu
         let all = client.namespaces().await?;
         return Ok(all.into_iter().filter(|n| !n.restoring).map(|n| n.name).collect());
     }
-    let mut wanted = args.namespaces.clone();
-    if wanted.is_empty() {
-        wanted.push(args.client.namespace.clone());
+    let mut names = args.namespaces.clone();
+    if names.is_empty() {
+        names.push(args.client.namespace.clone());
     }
-    wanted.sort();
-    wanted.dedup();
-    Ok(wanted)
+    names.sort();
+    names.dedup();
+    Ok(names)
 }
 
-/// What a file is called until all of it is there.
-pub(super) fn partial(file: &Path) -> PathBuf {
-    let mut name = file.as_os_str().to_owned();
-    name.push(".partial");
-    name.into()
-}
-
-fn text(namespaces: &[CopiedNamespace], to: &str) -> String {
+fn summary(namespaces: &[NamespaceSummary], to: &str) -> String {
     let lines = namespaces.iter().flat_map(|namespace| shard_lines(&namespace.namespace, namespace));
     std::iter::once(format!("backed up to {to}")).chain(lines).collect::<Vec<_>>().join("\n")
 }
 
-/// A line for each shard of a namespace, which is called so.
+/// Formats one line for each shard of `copied`, with `name` as the name of the namespace.
 pub(super) fn shard_lines<'a>(
     name: &'a str,
-    copied: &'a CopiedNamespace,
+    copied: &'a NamespaceSummary,
 ) -> impl Iterator<Item = String> + 'a {
-    let line = move |shard: &quorate_client::CopiedShard| {
-        format!("{name} shard {}: entry {}, content {}", shard.shard, shard.index, shard.content_hash)
+    let line = move |shard: &quorate_client::ShardSummary| {
+        format!(
+            "{name} shard {}: log index {}, content hash {}",
+            shard.shard, shard.index, shard.content_hash
+        )
     };
     copied.shards.iter().map(line)
-}
-
-/// A namespace that was restored, for scripts.
-pub(super) fn restored_document(name: &str, copied: &CopiedNamespace) -> Value {
-    json!({ "namespace": name, "of": copied.namespace, "shards": copied.shards })
 }
 
 impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {
         match error {
             BackupError::Call(error) => error.into(),
-            BackupError::BrokeOff { .. } => Self::BrokeOff(error.to_string()),
+            BackupError::Interrupted { .. } => Self::BackupInterrupted(error.to_string()),
             BackupError::Format(FormatError::Io(error)) => Self::Output(error),
             BackupError::Format(error) => Self::Backup(error),
         }

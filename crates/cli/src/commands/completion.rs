@@ -1,4 +1,4 @@
-//! `quorate completion`
+//! `quorate completion`: prints a tab completion script for a shell.
 
 use crate::args::Cli;
 use crate::failure::Failure;

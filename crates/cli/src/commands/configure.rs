@@ -1,16 +1,16 @@
 //! The parts that `topic configure` and `subscription configure` share.
 
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, counted};
 use clap::Args;
 use quorate_client::{CallError, ConfigureMode, Reason, Refusal, v1};
 use serde_json::json;
 
-/// The value of an option that `none` switches off.
+/// The value of an option that can be disabled with `none`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OrNone<T>(pub(super) Option<T>);
 
-/// Extends a parser by the word `none`.
+/// Wraps a parser so that it also accepts `none`.
 pub(super) fn or_none<T, E>(
     parse: fn(&str) -> Result<T, E>,
 ) -> impl Fn(&str) -> Result<OrNone<T>, E> + Clone {
@@ -46,11 +46,14 @@ impl Confirmation {
         let v1::Deletion { messages, bytes } = deleted;
         let text = match (self.dry_run, messages) {
             (true, _) => {
-                format!("the change would delete {messages} messages ({bytes} bytes) of {kind} {name}")
+                format!(
+                    "the change would delete {} ({bytes} bytes) of {kind} {name}",
+                    counted(messages, "message")
+                )
             }
-            (false, 0) => format!("{kind} {name} is configured"),
+            (false, 0) => format!("updated {kind} {name}"),
             (false, _) => {
-                format!("{kind} {name} is configured; {messages} messages ({bytes} bytes) are deleted")
+                format!("updated {kind} {name} and deleted {} ({bytes} bytes)", counted(messages, "message"))
             }
         };
         let deleted = json!({ "messages": messages, "bytes": bytes });
@@ -58,7 +61,7 @@ impl Confirmation {
     }
 }
 
-/// Adds the option that allows a deletion to the error that refuses it.
+/// Converts the error, and suggests `--yes` if the change was refused because it would delete messages.
 pub(super) fn suggest_yes(error: CallError) -> Failure {
     match error {
         CallError::Refused(Refusal { reason: reason @ Reason::WouldDeleteMessages, message }) => {

@@ -1,33 +1,33 @@
-//! `quorate consume`
+//! `quorate consume`: prints and settles the messages of a subscription.
 
 use crate::args::ClientArgs;
-use crate::clients::{connect, each_shard};
+use crate::clients::{clients_by_shard, connect};
 use crate::failure::Failure;
-use crate::output::{Output, bytes_field};
+use crate::message_text::{message_document, message_line, raw_line};
+use crate::output::Output;
+use crate::peeker::{PAGE_MESSAGES_MAX, Peeker};
 use crate::signals::Signals;
 use clap::Args;
 use quorate_client::{
-    CallError, Client, Consumer, ConsumerOptions, Delivery, Message, PeekOptions, Peeked, Settling, v1,
+    CallError, Consumer, ConsumerOptions, Delivery, Message, PeekOptions, PeekedMessage, SettleFuture, v1,
 };
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Messages of one look.
-const LOOK_MESSAGES: u64 = 1_000;
-/// Pause between two looks when there was nothing more: too short for people to notice.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+/// Pause between peeks when no more messages are ready. It is too short for users to notice.
+const PEEK_INTERVAL: Duration = Duration::from_millis(200);
 
 const EXAMPLES: &str = "\
-Prints each message and acks it, unless an option says otherwise. Runs until Ctrl-C, --count or --idle ends
-it.
+Prints each message and acks it, unless you use --nack, --reject or --no-ack. Runs until you press Ctrl-C, or
+until the limit of --count or --idle is reached.
 
 Examples:
   quorate consume packing
   quorate consume packing --count 1 --raw            only the payload
   quorate consume packing --idle 2s --output json    all waiting messages, one JSON object per line
-  quorate consume packing --no-ack --count 10        look, and leave everything in the queue
+  quorate consume packing --no-ack --count 10        print messages without consuming them
   quorate consume packing --reject --count 1         make a message a dead letter
   quorate consume questions --reply-with 42          reply to `quorate request`";
 
@@ -45,9 +45,10 @@ pub(crate) struct ConsumeArgs {
     /// Stop when no message arrives for this long.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     idle: Option<Duration>,
-    /// Show ready messages and leave them in the queue.
+    /// Print ready messages without consuming them.
     ///
-    /// No delivery attempt is counted. A message that returns to a position before the last one shown is skipped.
+    /// This does not count as a delivery attempt. A message that is requeued at a position before the last printed
+    /// message is not printed.
     #[arg(long)]
     no_ack: bool,
     /// Nack each message, so that it is redelivered after the backoff.
@@ -73,16 +74,11 @@ pub(crate) struct ConsumeArgs {
 }
 
 pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure> {
-    let mut signals = Signals::catch()?;
-    let client = connect(&args.client).await?;
+    let signals = Signals::catch()?;
     if args.no_ack {
-        return tokio::select! {
-            biased;
-            _ = signals.next() => Ok(()),
-            ended = look(&args, &client, output) => ended,
-        };
+        return signals.cancel_on_signal(peek_messages(&args, &signals, output)).await.unwrap_or(Ok(()));
     }
-    // What is beyond the count should stay with other consumers, and keep its attempts.
+    // Do not lease more than `--count` messages. Other consumers should get the rest, with no attempt used up.
     let wanted = args.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
     let options = ConsumerOptions {
         credit: args.credit.min(wanted),
@@ -90,17 +86,16 @@ pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure
         messages_max: args.count.unwrap_or_default(),
         ..ConsumerOptions::default()
     };
-    let mut consumer = client.consume(&args.subscription, options).await?;
+    let attach =
+        async { Ok::<_, Failure>(connect(&args.client).await?.consume(&args.subscription, options).await?) };
+    let Some(mut consumer) = signals.cancel_on_signal(attach).await.transpose()? else { return Ok(()) };
     let (acks, settling) = mpsc::unbounded_channel();
     let unsettled = tokio::spawn(count_unsettled(settling));
     let mut printed = 0;
-    let ended = tokio::select! {
-        biased;
-        _ = signals.next() => Ok(()),
-        ended = take(&args, &mut consumer, &mut printed, &acks, output) => ended,
-    };
+    let consuming = consume_messages(&args, &mut consumer, &mut printed, &acks, &signals, output);
+    let ended = signals.cancel_on_signal(consuming).await.unwrap_or(Ok(()));
     signals.exit_on_next();
-    // Acks that are on their way are answered before this returns.
+    // `close` waits for the results of the acks in flight.
     consumer.close().await;
     drop(acks);
     ended?;
@@ -111,46 +106,38 @@ pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure
     }
 }
 
-/// Shows what is ready, and goes on when more is.
-async fn look(args: &ConsumeArgs, client: &Client, output: Output) -> Result<(), Failure> {
-    let mut places: Vec<(u32, Client, u64)> = each_shard(client)
-        .await?
-        .into_iter()
-        .map(|(shard, client)| (shard.unwrap_or_default(), client, 0))
-        .collect();
-    let (mut left, mut shown) = (args.count.unwrap_or(u64::MAX), Instant::now());
-    while left > 0 {
-        let mut is_more = false;
-        for (shard, client, position) in &mut places {
-            let options = PeekOptions {
-                position: *position,
-                limit: u32::try_from(left.min(LOOK_MESSAGES)).unwrap_or(u32::MAX),
-                states: vec![v1::PeekState::Ready],
-                linearizable: false,
-            };
-            let page = client.peek(&args.subscription, options).await?;
-            for peeked in &page.messages {
-                print(args, &Shown::peeked(*shard, peeked), output)?;
-                (*position, shown) = (peeked.position.saturating_add(1), Instant::now());
-            }
-            *position = page.next_position.unwrap_or(*position);
-            is_more |= page.next_position.is_some();
-            left = left.saturating_sub(page.messages.len() as u64);
-            if left == 0 {
-                return Ok(());
+/// Prints ready messages without leasing them, and polls for new ones.
+async fn peek_messages(args: &ConsumeArgs, signals: &Signals, output: Output) -> Result<(), Failure> {
+    let (mut remaining, mut last_printed) = (args.count.unwrap_or(u64::MAX), Instant::now());
+    let options = PeekOptions { states: vec![v1::PeekState::Ready], ..PeekOptions::default() };
+    let peeker = |(_, client)| Peeker::new(client, &args.subscription, options.clone(), remaining);
+    let shards = clients_by_shard(&connect(&args.client).await?).await?;
+    let mut peekers: Vec<Peeker<'_>> = shards.into_iter().map(peeker).collect();
+    while remaining > 0 {
+        let mut has_more = false;
+        for peeker in &mut peekers {
+            // The shards take turns, so that a busy shard does not hide the others.
+            for printed in 1..=PAGE_MESSAGES_MAX {
+                let Some(peeked) = peeker.next().await? else { break };
+                print(args, &PrintableMessage::peeked(&peeked), output)?;
+                (remaining, last_printed) = (remaining - 1, Instant::now());
+                if remaining == 0 || signals.received() {
+                    return Ok(());
+                }
+                has_more |= printed == PAGE_MESSAGES_MAX;
             }
         }
-        if !is_more {
-            if args.idle.is_some_and(|idle| shown.elapsed() >= idle) {
+        if !has_more {
+            if args.idle.is_some_and(|idle| last_printed.elapsed() >= idle) {
                 return Ok(());
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(PEEK_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-async fn count_unsettled(mut acks: mpsc::UnboundedReceiver<Settling>) -> u64 {
+async fn count_unsettled(mut acks: mpsc::UnboundedReceiver<SettleFuture>) -> u64 {
     let mut unsettled = 0;
     while let Some(settling) = acks.recv().await {
         unsettled += u64::from(settling.await.is_err());
@@ -158,14 +145,16 @@ async fn count_unsettled(mut acks: mpsc::UnboundedReceiver<Settling>) -> u64 {
     unsettled
 }
 
-async fn take(
+async fn consume_messages(
     args: &ConsumeArgs,
     consumer: &mut Consumer,
     printed: &mut u64,
-    acks: &mpsc::UnboundedSender<Settling>,
+    acks: &mpsc::UnboundedSender<SettleFuture>,
+    signals: &Signals,
     output: Output,
 ) -> Result<(), Failure> {
-    while args.count.is_none_or(|count| *printed < count) {
+    // This loop does not yield while messages are ready.
+    while !signals.received() && args.count.is_none_or(|count| *printed < count) {
         let next = match args.idle {
             Some(idle) => match timeout(idle, consumer.next()).await {
                 Ok(next) => next,
@@ -176,7 +165,8 @@ async fn take(
         let Some(delivery) = next else { return Ok(()) };
         let delivery = delivery?;
         // If the output is closed, as by `head`, the reader has not seen this message.
-        print(args, &Shown::delivered(&delivery), output).inspect_err(|_| drop(delivery.release()))?;
+        print(args, &PrintableMessage::delivered(&delivery), output)
+            .inspect_err(|_| drop(delivery.release()))?;
         *printed += 1;
         if let Some(content) = &args.reply_with {
             reply(&delivery, content, output).await?;
@@ -186,37 +176,37 @@ async fn take(
             (_, true) => delivery.reject(),
             _ => delivery.ack(),
         };
-        // Credit bounds how many are on their way; the channel is open until the end.
+        // The credit limits the length of this channel. The receiver outlives this loop.
         let _ = acks.send(settling);
     }
     Ok(())
 }
 
-/// A requester that is gone is no failure of this consumer's.
+/// Replies to a request. A refusal, for example because the requester has disconnected, is only reported as a note.
 async fn reply(delivery: &Delivery, content: &str, output: Output) -> Result<(), Failure> {
     match delivery.reply(Message::new(content.to_owned())).await {
         Ok(()) => Ok(()),
         Err(CallError::Refused(refusal)) => {
-            output.note(format!("no reply to {}@{}: {refusal}", delivery.topic, delivery.offset));
+            output.note(format!("cannot reply to {}@{}: {refusal}", delivery.topic, delivery.offset));
             Ok(())
         }
         Err(error) => Err(error.into()),
     }
 }
 
-/// A message as it is shown.
-struct Shown<'a> {
+/// A delivered or peeked message, ready to print.
+struct PrintableMessage<'a> {
     topic: &'a str,
     offset: u64,
     timestamp_ms: u64,
     message: &'a Message,
     position: u64,
-    /// The one in which it was delivered, or would be next.
+    /// The attempt of this delivery. For a peeked message, the number of the next attempt.
     attempt: u32,
     shard: u32,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> PrintableMessage<'a> {
     fn delivered(delivery: &'a Delivery) -> Self {
         Self {
             topic: &delivery.topic,
@@ -229,7 +219,7 @@ impl<'a> Shown<'a> {
         }
     }
 
-    fn peeked(shard: u32, peeked: &'a Peeked) -> Self {
+    fn peeked(peeked: &'a PeekedMessage) -> Self {
         Self {
             topic: &peeked.topic,
             offset: peeked.stored.offset,
@@ -237,13 +227,13 @@ impl<'a> Shown<'a> {
             message: &peeked.stored.message,
             position: peeked.position,
             attempt: peeked.attempts.saturating_add(1),
-            shard,
+            shard: peeked.stored.shard,
         }
     }
 }
 
-fn print(args: &ConsumeArgs, shown: &Shown<'_>, output: Output) -> Result<(), Failure> {
-    let Shown { topic, offset, timestamp_ms, message, position, attempt, shard } = *shown;
+fn print(args: &ConsumeArgs, shown: &PrintableMessage<'_>, output: Output) -> Result<(), Failure> {
+    let PrintableMessage { topic, offset, timestamp_ms, message, position, attempt, shard } = *shown;
     if output.is_json() {
         let mut document = message_document(topic, offset, timestamp_ms, message);
         document.insert("position".to_owned(), position.into());
@@ -256,74 +246,4 @@ fn print(args: &ConsumeArgs, shown: &Shown<'_>, output: Output) -> Result<(), Fa
     }
     let again = if attempt > 1 { format!("  (attempt {attempt})") } else { String::new() };
     output.line(format!("{}{again}", message_line(topic, offset, message)))
-}
-
-/// The payload and a line break.
-pub(super) fn raw_line(message: &Message) -> Vec<u8> {
-    let mut line = message.payload.to_vec();
-    line.push(b'\n');
-    line
-}
-
-/// Formats a message as text: position, subject, key and dead-letter reason if it has them, and payload.
-pub(super) fn message_line(topic: &str, offset: u64, message: &Message) -> String {
-    let subject = if message.subject.is_empty() { "-" } else { &message.subject };
-    let mut line = format!("{topic}@{offset}  {subject}  ");
-    if !message.key.is_empty() {
-        line += &format!("key={}  ", String::from_utf8_lossy(&message.key));
-    }
-    // The cluster appends its headers after the publisher's headers.
-    if let Some((_, reason)) = message.headers.iter().rfind(|(name, _)| name == "quorate-dead-letter-reason")
-    {
-        line += &format!("dead-letter={}  ", String::from_utf8_lossy(reason));
-    }
-    line + &String::from_utf8_lossy(&message.payload)
-}
-
-/// A message for scripts.
-pub(super) fn message_document(
-    topic: &str,
-    offset: u64,
-    timestamp_ms: u64,
-    message: &Message,
-) -> Map<String, Value> {
-    let mut document = Map::new();
-    document.insert("topic".to_owned(), topic.into());
-    document.insert("offset".to_owned(), offset.into());
-    document.insert("timestamp_ms".to_owned(), timestamp_ms.into());
-    content_document(&mut document, message);
-    document
-}
-
-/// What a message says by itself, for scripts.
-pub(super) fn content_document(document: &mut Map<String, Value>, message: &Message) {
-    document.insert("subject".to_owned(), message.subject.clone().into());
-    bytes_field(document, "key", &message.key);
-    if !message.message_id.is_empty() {
-        document.insert("message_id".to_owned(), message.message_id.clone().into());
-    }
-    if !message.headers.is_empty() {
-        let headers = message.headers.iter().map(|(name, value)| {
-            let mut header = Map::new();
-            header.insert("name".to_owned(), json!(name));
-            bytes_field(&mut header, "value", value);
-            Value::Object(header)
-        });
-        document.insert("headers".to_owned(), headers.collect());
-    }
-    bytes_field(document, "payload", &message.payload);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn message_is_shown_to_people_and_to_scripts() {
-        let message = Message::new("a book").subject("7.paid").header("h", "v");
-        assert_eq!(message_line("orders", 3, &message), "orders@3  7.paid  a book");
-        let document = Value::Object(message_document("orders", 3, 5, &message));
-        assert_eq!(document["payload"], "a book");
-        assert_eq!(document["headers"], json!([{ "name": "h", "value": "v" }]));
-    }
 }

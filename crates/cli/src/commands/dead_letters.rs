@@ -1,16 +1,21 @@
-//! `quorate redrive` and `quorate discard`
+//! `quorate redrive` and `quorate discard`: redeliver or delete dead letters.
+//!
+//! A dead letter is a message that a subscription no longer delivers, for example because it was rejected. Each dead
+//! letter has a number within its shard. The commands peek at the dead letters, filter them locally, and send the
+//! ranges of the selected numbers to the cluster.
 
 use super::time;
 use crate::args::ClientArgs;
-use crate::clients::{connect, each_shard};
+use crate::clients::{clients_by_shard, connect};
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, counted};
+use crate::peeker::Peeker;
 use clap::Args;
-use quorate_client::{Client, PeekOptions, Peeked, PeekedState, Redriven, v1};
+use quorate_client::{Client, PeekOptions, PeekedMessage, PeekedState, RedriveResult, v1};
 use quorate_types::{Filter, Millis};
 use serde_json::json;
 
-/// The most ranges of numbers that one request may have.
+/// Maximum number of ranges in one request.
 const RANGES_MAX: usize = 10_000;
 
 const REDRIVE_EXAMPLES: &str = "\
@@ -35,7 +40,7 @@ Examples:
 #[command(after_help = REDRIVE_EXAMPLES)]
 pub(crate) struct RedriveArgs {
     #[command(flatten)]
-    letters: Letters,
+    selection: Selection,
     /// Return messages from a dead-letter topic to their original subscriptions.
     ///
     /// SUBSCRIPTION is a subscription of the dead-letter topic.
@@ -47,18 +52,18 @@ pub(crate) struct RedriveArgs {
 #[command(after_help = DISCARD_EXAMPLES)]
 pub(crate) struct DiscardArgs {
     #[command(flatten)]
-    letters: Letters,
+    selection: Selection,
 }
 
-/// Which dead letters.
+/// The options that select dead letters.
 #[derive(Args, Debug)]
-struct Letters {
+struct Selection {
     /// Subscription that holds the dead letters.
     subscription: String,
     /// Only these dead letters, such as 17 or 20-29; may be repeated.
     ///
     /// Requires --shard if the namespace has several shards. With --to-origin, the numbers are positions.
-    #[arg(long, value_name = "N", value_parser = numbers)]
+    #[arg(long, value_name = "N", value_parser = parse_range)]
     number: Vec<(u64, u64)>,
     /// Only this reason: rejected, max_attempts, expired or backlog_full.
     #[arg(long)]
@@ -67,7 +72,7 @@ struct Letters {
     #[arg(long)]
     topic: Option<String>,
     /// Only messages whose subject matches this filter.
-    #[arg(long, value_name = "FILTER", value_parser = filter)]
+    #[arg(long, value_name = "FILTER", value_parser = parse_filter)]
     subject: Option<Filter>,
     /// At most N messages, oldest first.
     #[arg(long, value_name = "N")]
@@ -79,8 +84,8 @@ struct Letters {
     client: ClientArgs,
 }
 
-/// `17` or `20-29`.
-fn numbers(text: &str) -> Result<(u64, u64), String> {
+/// Parses a number (`17`) or an inclusive range (`20-29`).
+fn parse_range(text: &str) -> Result<(u64, u64), String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let number = |text: &str| text.parse::<u64>().map_err(|_| format!("{text:?} is not a number"));
     match (number(first)?, number(last)?) {
@@ -89,27 +94,27 @@ fn numbers(text: &str) -> Result<(u64, u64), String> {
     }
 }
 
-fn filter(text: &str) -> Result<Filter, String> {
+fn parse_filter(text: &str) -> Result<Filter, String> {
     Filter::parse(text).map_err(|error| error.to_string())
 }
 
-impl Letters {
-    fn are_all(&self) -> bool {
+impl Selection {
+    fn selects_all(&self) -> bool {
         self.number.is_empty()
             && self.limit.is_none()
             && (&self.reason, &self.topic, &self.subject) == (&None, &None, &None)
     }
 
-    fn has(&self, letter: &Peeked) -> bool {
-        let Some((reason, _)) = death(letter) else { return false };
-        let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&letter.position);
+    fn matches(&self, dead_letter: &PeekedMessage) -> bool {
+        let Some((reason, _)) = dead_letter_cause(dead_letter) else { return false };
+        let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&dead_letter.position);
         (self.number.is_empty() || self.number.iter().any(in_range))
             && self.reason.as_ref().is_none_or(|wanted| *wanted == reason)
-            && self.topic.as_ref().is_none_or(|wanted| *wanted == letter.topic)
-            && self.subject.as_ref().is_none_or(|filter| filter.matches(&letter.stored.message.subject))
+            && self.topic.as_ref().is_none_or(|wanted| *wanted == dead_letter.topic)
+            && self.subject.as_ref().is_none_or(|filter| filter.matches(&dead_letter.stored.message.subject))
     }
 
-    /// The numbers of the selected dead letters on one shard, at most `limit`. Shows each if this is a dry run.
+    /// Returns the numbers of up to `limit` selected dead letters on one shard. In a dry run, also prints each of them.
     async fn select(
         &self,
         action: Action,
@@ -118,41 +123,38 @@ impl Letters {
         output: Output,
     ) -> Result<Vec<v1::DeadLetterRange>, Failure> {
         let (mut selected, mut count) = (Vec::new(), 0);
-        let mut next = Some(self.number.iter().map(|(first, _)| *first).min().unwrap_or(0));
+        let position = self.number.iter().map(|(first, _)| *first).min().unwrap_or(0);
         let last = self.number.iter().map(|(_, last)| *last).max().unwrap_or(u64::MAX);
-        while let Some(position) = next.filter(|position| count < limit && *position <= last) {
-            let states = action.states();
-            let options = PeekOptions { position, limit: 1_000, states, linearizable: true };
-            let page = client.peek(&self.subscription, options).await?;
-            for letter in page.messages.iter().filter(|letter| self.has(letter)) {
-                if count == limit {
-                    break;
-                }
+        let options = PeekOptions { position, limit: 0, states: action.states(), linearizable: true };
+        let mut peeker = Peeker::new(client.clone(), &self.subscription, options, u64::MAX);
+        while count < limit
+            && let Some(dead_letter) = peeker.next().await?.filter(|next| next.position <= last)
+        {
+            if self.matches(&dead_letter) {
                 count += 1;
-                add(&mut selected, letter.position);
+                push_number(&mut selected, dead_letter.position);
                 if self.dry_run {
-                    show(shard, letter, output)?;
+                    print_dead_letter(shard, &dead_letter, output)?;
                 }
             }
-            next = page.next_position;
         }
         Ok(selected)
     }
 }
 
-/// Adds a number that is higher than all others.
-fn add(ranges: &mut Vec<v1::DeadLetterRange>, number: u64) {
+/// Appends `number` to the ranges. It must be higher than all numbers in them.
+fn push_number(ranges: &mut Vec<v1::DeadLetterRange>, number: u64) {
     match ranges.last_mut() {
         Some(range) if range.last + 1 == number => range.last = number,
         _ => ranges.push(v1::DeadLetterRange { first: number, last: number }),
     }
 }
 
-fn show(shard: Option<u32>, letter: &Peeked, output: Output) -> Result<(), Failure> {
-    let Some((reason, died)) = death(letter) else { return Ok(()) };
+fn print_dead_letter(shard: Option<u32>, dead_letter: &PeekedMessage, output: Output) -> Result<(), Failure> {
+    let Some((reason, died)) = dead_letter_cause(dead_letter) else { return Ok(()) };
     let on = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
-    let (number, topic, offset) = (letter.position, &letter.topic, letter.stored.offset);
-    let text = format!("{on}{number}  {topic}@{offset}  {reason} at {}", time::millis(died.get()));
+    let (number, topic, offset) = (dead_letter.position, &dead_letter.topic, dead_letter.stored.offset);
+    let text = format!("{on}{number}  {topic}@{offset}  {reason} at {}", time::format_millis(died.get()));
     let document = json!({
         "shard": shard.unwrap_or_default(),
         "number": number,
@@ -160,26 +162,27 @@ fn show(shard: Option<u32>, letter: &Peeked, output: Output) -> Result<(), Failu
         "offset": offset,
         "reason": reason,
         "died_ms": died.get(),
-        "attempts": letter.attempts,
+        "attempts": dead_letter.attempts,
     });
     // The reason can come from a header, which any publisher can set.
     if output.is_json() { output.document(&document) } else { output.line(text) }
 }
 
-/// Why and when a message died: a dead letter of the subscription, or one that it has from a dead-letter topic.
-fn death(letter: &Peeked) -> Option<(String, Millis)> {
-    if let PeekedState::Dead { reason, died, .. } = &letter.state {
-        return Some((reason.clone(), *died));
+/// Returns why and when a message was dead-lettered. For a message from a dead-letter topic, reads both from its
+/// headers.
+fn dead_letter_cause(dead_letter: &PeekedMessage) -> Option<(String, Millis)> {
+    if let PeekedState::Dead { reason, dead_lettered_at, .. } = &dead_letter.state {
+        return Some((reason.clone(), *dead_lettered_at));
     }
     let header = |name: &str| {
-        let found = letter.stored.message.headers.iter().rfind(|(n, _)| n == name);
+        let found = dead_letter.stored.message.headers.iter().rfind(|(n, _)| n == name);
         found.and_then(|(_, value)| std::str::from_utf8(value).ok())
     };
     let died = header("quorate-dead-letter-at-ms").and_then(|at| at.parse().ok()).map(Millis::new);
     Some((header("quorate-dead-letter-reason")?.to_owned(), died?))
 }
 
-/// What is done with dead letters.
+/// The operation to apply to the selected dead letters.
 #[derive(Clone, Copy)]
 enum Action {
     Redrive,
@@ -188,7 +191,7 @@ enum Action {
 }
 
 impl Action {
-    /// Where the messages are.
+    /// Returns the states of the messages that this action applies to.
     fn states(self) -> Vec<v1::PeekState> {
         match self {
             Self::Redrive | Self::Discard => vec![v1::PeekState::Dead],
@@ -200,70 +203,75 @@ impl Action {
         self,
         client: &Client,
         subscription: &str,
-        letters: &[v1::DeadLetterRange],
-    ) -> Result<Redriven, Failure> {
+        ranges: &[v1::DeadLetterRange],
+    ) -> Result<RedriveResult, Failure> {
         Ok(match self {
-            Self::Redrive => client.redrive(subscription, letters).await?,
-            Self::RedriveToOrigin => client.redrive_to_origin(subscription, letters).await?,
+            Self::Redrive => client.redrive(subscription, ranges).await?,
+            Self::RedriveToOrigin => client.redrive_to_origin(subscription, ranges).await?,
             Self::Discard => {
-                Redriven { messages: client.discard(subscription, letters).await?, is_full: false }
+                RedriveResult { messages: client.discard(subscription, ranges).await?, is_full: false }
             }
         })
     }
 }
 
 pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Failure> {
-    let name = &args.letters.subscription;
+    let name = &args.selection.subscription;
     let action = if args.to_origin { Action::RedriveToOrigin } else { Action::Redrive };
-    let Some(Redriven { messages, is_full }) = act(&args.letters, action, output).await? else {
-        return Ok(());
-    };
+    let done = apply_to_selection(&args.selection, action, output).await?;
+    let Some(RedriveResult { messages, is_full }) = done else { return Ok(()) };
     let mut text = match args.to_origin {
-        false => format!("{messages} dead letters return to the queue of {name}"),
-        true => format!("{messages} dead letters return from {name} to the subscriptions that gave them up"),
+        false => format!("requeued {} in {name}", counted(messages, "dead letter")),
+        true => {
+            format!("returned {} from {name} to the original subscriptions", counted(messages, "dead letter"))
+        }
     };
     if is_full {
-        text += "; others stay, because a backlog is full: redrive them when consumers have settled some messages";
+        text += "; the rest did not fit because a backlog is full: retry after consumers have settled some messages";
     }
     if messages == 0 && !args.to_origin {
-        text += "; if it is bound to a dead-letter topic, --to-origin returns the messages that wait in it";
+        text +=
+            "; if this subscription is bound to a dead-letter topic, use --to-origin to redrive its messages";
     }
     output.result(text, &json!({ "subscription": name, "redriven": messages, "backlog_full": is_full }))
 }
 
 pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Failure> {
-    let name = &args.letters.subscription;
-    let Some(Redriven { messages, .. }) = act(&args.letters, Action::Discard, output).await? else {
-        return Ok(());
-    };
-    let text = format!("{messages} dead letters of {name} are deleted");
+    let name = &args.selection.subscription;
+    let done = apply_to_selection(&args.selection, Action::Discard, output).await?;
+    let Some(RedriveResult { messages, .. }) = done else { return Ok(()) };
+    let text = format!("deleted {} from {name}", counted(messages, "dead letter"));
     output.result(text, &json!({ "subscription": name, "discarded": messages }))
 }
 
-/// Does something with the selected dead letters, on all shards. `None`: it was a dry run.
-async fn act(letters: &Letters, action: Action, output: Output) -> Result<Option<Redriven>, Failure> {
-    let client = connect(&letters.client).await?;
-    if letters.are_all() && !letters.dry_run {
-        return action.run(&client, &letters.subscription, &[]).await.map(Some);
+/// Applies `action` to the selected dead letters on all shards. Returns `None` for a dry run.
+async fn apply_to_selection(
+    selection: &Selection,
+    action: Action,
+    output: Output,
+) -> Result<Option<RedriveResult>, Failure> {
+    let client = connect(&selection.client).await?;
+    if selection.selects_all() && !selection.dry_run {
+        return action.run(&client, &selection.subscription, &[]).await.map(Some);
     }
-    let (mut done, mut left) = (Redriven::default(), letters.limit.unwrap_or(u64::MAX));
-    let shards = each_shard(&client).await?;
-    if !letters.number.is_empty() && shards.len() > 1 {
+    let (mut done, mut remaining) = (RedriveResult::default(), selection.limit.unwrap_or(u64::MAX));
+    let shards = clients_by_shard(&client).await?;
+    if !selection.number.is_empty() && shards.len() > 1 {
         return Err(Failure::Usage(format!(
-            "--number is ambiguous, because each of the {} shards of the namespace counts its own numbers: add --shard N",
+            "--number is ambiguous, because each of the namespace's {} shards numbers its dead letters separately: add --shard N",
             shards.len()
         )));
     }
     for (shard, client) in shards {
-        let selected = letters.select(action, (shard, &client), left, output).await?;
-        left -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
-        for part in selected.chunks(RANGES_MAX).filter(|_| !letters.dry_run) {
-            let part = action.run(&client, &letters.subscription, part).await?;
+        let selected = selection.select(action, (shard, &client), remaining, output).await?;
+        remaining -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
+        for part in selected.chunks(RANGES_MAX).filter(|_| !selection.dry_run) {
+            let part = action.run(&client, &selection.subscription, part).await?;
             done.messages += part.messages;
             done.is_full |= part.is_full;
         }
     }
-    Ok(Some(done).filter(|_| !letters.dry_run))
+    Ok(Some(done).filter(|_| !selection.dry_run))
 }
 
 #[cfg(test)]
@@ -271,15 +279,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_one_or_a_range() {
-        assert_eq!((numbers("17"), numbers("20-29")), (Ok((17, 17)), Ok((20, 29))));
-        assert!(["", "a", "3-", "9-8"].iter().all(|text| numbers(text).is_err()));
+    fn single_number_and_range_are_parsed() {
+        assert_eq!((parse_range("17"), parse_range("20-29")), (Ok((17, 17)), Ok((20, 29))));
+        assert!(["", "a", "3-", "9-8"].iter().all(|text| parse_range(text).is_err()));
     }
 
     #[test]
-    fn numbers_that_follow_each_other_are_one_range() {
+    fn consecutive_numbers_are_merged_into_a_range() {
         let mut ranges = Vec::new();
-        [3, 4, 5, 9].into_iter().for_each(|number| add(&mut ranges, number));
+        [3, 4, 5, 9].into_iter().for_each(|number| push_number(&mut ranges, number));
         let range = |first, last| v1::DeadLetterRange { first, last };
         assert_eq!(ranges, [range(3, 5), range(9, 9)]);
     }

@@ -1,11 +1,12 @@
-//! `quorate export`
+//! `quorate export`: writes the messages of a topic or subscription as JSON lines.
 
 use super::time;
 use crate::args::ClientArgs;
-use crate::clients::{connect, each_shard};
+use crate::clients::{clients_by_shard, connect};
 use crate::failure::Failure;
-use crate::line::{self, Place};
-use crate::output::Output;
+use crate::json_line::{self, Location};
+use crate::output::{Output, counted, write_failure};
+use crate::peeker::Peeker;
 use crate::terminal;
 use clap::Args;
 use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage};
@@ -16,9 +17,6 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use tokio::fs::OpenOptions;
 use tokio::io::{AsyncWrite, AsyncWriteExt, BufWriter};
-
-/// Messages of one look at a subscription.
-const PAGE: u32 = 1_000;
 
 const EXAMPLES: &str = "\
 Each line describes one message: its position, subject, key, headers and payload. Binary data is written in
@@ -57,121 +55,92 @@ pub(crate) struct ExportArgs {
     client: ClientArgs,
 }
 
-/// Where the lines are written. Buffered, unlike [`Output`], because an export can have millions of lines.
-struct Destination {
-    writer: BufWriter<Box<dyn AsyncWrite + Unpin>>,
-    is_terminal: bool,
-}
-
-impl Destination {
-    fn new(writer: impl AsyncWrite + Unpin + 'static, is_terminal: bool) -> Self {
-        Self { writer: BufWriter::new(Box::new(writer)), is_terminal }
-    }
-}
-
-/// What was exported.
-#[derive(Default)]
-struct Exported {
-    messages: u64,
-    /// One more than the last offset.
-    next: Option<u64>,
-}
-
 pub(crate) async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
     let client = connect(&args.client).await?;
-    if args.file == Path::new("-") {
-        let is_terminal = std::io::stdout().is_terminal();
-        let exported = export(&args, &client, Destination::new(tokio::io::stdout(), is_terminal)).await?;
-        output.note(text(&exported));
+    let to_stdout = args.file == Path::new("-");
+    let mut out = if to_stdout {
+        Destination::new(tokio::io::stdout())
+    } else {
+        let file = OpenOptions::new().append(true).create(true).open(&args.file).await;
+        Destination::new(file.map_err(|source| Failure::Directory { path: args.file.clone(), source })?)
+    };
+    let next_offset = match (&args.topic, &args.subscription) {
+        (Some(topic), _) => export_topic(&args, topic, &client, &mut out).await?,
+        (None, Some(name)) => export_subscription(&args, name, &client, &mut out).await.map(|()| None)?,
+        (None, None) => return Err(Failure::Usage("specify a topic or --subscription".to_owned())),
+    };
+    out.writer.flush().await.map_err(write_failure)?;
+    let next = next_offset.map(|next| format!("; the next offset is {next}")).unwrap_or_default();
+    let summary = format!("exported {}{next}", counted(out.messages, "message"));
+    if to_stdout {
+        output.note(summary);
         return Ok(());
     }
-    let file = OpenOptions::new().append(true).create(true).open(&args.file).await;
-    let file = file.map_err(|source| Failure::Directory { path: args.file.clone(), source })?;
-    let is_terminal = file.as_fd().is_terminal();
-    let exported = export(&args, &client, Destination::new(file, is_terminal)).await?;
-    output.result(text(&exported), &json!({ "messages": exported.messages, "next_offset": exported.next }))
+    output.result(summary, &json!({ "messages": out.messages, "next_offset": next_offset }))
 }
 
-fn text(exported: &Exported) -> String {
-    match exported.next {
-        Some(next) => format!("{} messages; the next offset is {next}", exported.messages),
-        None => format!("{} messages", exported.messages),
-    }
-}
-
-async fn export(args: &ExportArgs, client: &Client, mut out: Destination) -> Result<Exported, Failure> {
-    let mut exported = Exported::default();
-    match (&args.topic, &args.subscription) {
-        (Some(topic), _) => of_topic(args, topic, client, &mut out, &mut exported).await?,
-        (None, Some(name)) => of_subscription(args, name, client, &mut out, &mut exported).await?,
-        (None, None) => return Err(Failure::Usage("name a topic or a subscription".to_owned())),
-    }
-    out.writer.flush().await.map_err(failed)?;
-    Ok(exported)
-}
-
-async fn of_topic(
+/// Returns the offset after the last exported message, or `None` if several shards were read, because each shard
+/// counts its own offsets.
+async fn export_topic(
     args: &ExportArgs,
     topic: &str,
     client: &Client,
     out: &mut Destination,
-    exported: &mut Exported,
-) -> Result<(), Failure> {
-    let from = match (args.offset, args.time) {
-        (Some(offset), _) => ReadFrom::Offset(offset),
-        (None, Some(time)) => ReadFrom::Time(time),
-        (None, None) => ReadFrom::Oldest,
-    };
+) -> Result<Option<u64>, Failure> {
+    let from = args.offset.map(ReadFrom::Offset).or(args.time.map(ReadFrom::Time)).unwrap_or_default();
     let options = ReadOptions { from, limit: args.limit, linearizable: true, key: None };
     let mut reader = client.read(topic, options);
-    while let Some(stored) = reader.next().await {
-        let stored = stored?;
-        exported.next = Some(stored.offset + 1);
-        put(topic, stored, out).await?;
-        exported.messages += 1;
+    let mut next_offset = None;
+    while let Some(stored) = reader.next().await.transpose()? {
+        next_offset = Some(stored.offset + 1);
+        out.write(topic, stored).await?;
     }
-    Ok(())
+    Ok(next_offset.filter(|_| !reader.merges_shards()))
 }
 
-async fn of_subscription(
+async fn export_subscription(
     args: &ExportArgs,
     name: &str,
     client: &Client,
     out: &mut Destination,
-    exported: &mut Exported,
 ) -> Result<(), Failure> {
     let limit = args.limit.unwrap_or(u64::MAX);
-    for (shard, client) in each_shard(client).await? {
-        let mut position = Some(0);
-        while let Some(from) = position.filter(|_| exported.messages < limit) {
-            let options =
-                PeekOptions { position: from, limit: PAGE, linearizable: true, ..Default::default() };
-            let page = client.peek(name, options).await?;
-            for peeked in page.messages {
-                if exported.messages == limit {
-                    break;
-                }
-                let stored = StoredMessage { shard: shard.unwrap_or_default(), ..peeked.stored };
-                put(&peeked.topic, stored, out).await?;
-                exported.messages += 1;
-            }
-            position = page.next_position;
+    for (_, client) in clients_by_shard(client).await? {
+        let options = PeekOptions { linearizable: true, ..PeekOptions::default() };
+        let mut peeker = Peeker::new(client, name, options, limit);
+        while out.messages < limit
+            && let Some(peeked) = peeker.next().await?
+        {
+            out.write(&peeked.topic, peeked.stored).await?;
         }
     }
     Ok(())
 }
 
-async fn put(topic: &str, stored: StoredMessage, out: &mut Destination) -> Result<(), Failure> {
-    let StoredMessage { offset, shard, timestamp, message } = stored;
-    let place = Place { topic: topic.to_owned(), shard, offset, time_ms: timestamp.get() };
-    let mut line = line::encode(place, message).map_err(|e| failed(std::io::Error::other(e)))?;
-    line.push(b'\n');
-    if out.is_terminal {
-        line = terminal::escape(&line).into_bytes();
-    }
-    out.writer.write_all(&line).await.map_err(failed)
+/// Where the lines are written. Buffered, unlike [`Output`], because an export can have millions of lines.
+struct Destination {
+    writer: BufWriter<Box<dyn AsyncWrite + Unpin>>,
+    is_terminal: bool,
+    /// Number of messages that were written.
+    messages: u64,
 }
 
-fn failed(error: std::io::Error) -> Failure {
-    if error.kind() == std::io::ErrorKind::BrokenPipe { Failure::ReaderGone } else { Failure::Output(error) }
+impl Destination {
+    fn new(writer: impl AsyncWrite + AsFd + Unpin + 'static) -> Self {
+        let is_terminal = writer.as_fd().is_terminal();
+        Self { writer: BufWriter::new(Box::new(writer)), is_terminal, messages: 0 }
+    }
+
+    async fn write(&mut self, topic: &str, stored: StoredMessage) -> Result<(), Failure> {
+        let StoredMessage { offset, shard, timestamp, message } = stored;
+        let location = Location { topic: topic.to_owned(), shard, offset, time_ms: timestamp.get() };
+        let mut line =
+            json_line::encode(location, message).map_err(|e| Failure::Output(std::io::Error::other(e)))?;
+        line.push(b'\n');
+        if self.is_terminal {
+            line = terminal::escape(&line).into_bytes();
+        }
+        self.messages += 1;
+        self.writer.write_all(&line).await.map_err(write_failure)
+    }
 }

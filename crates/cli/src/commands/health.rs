@@ -1,4 +1,4 @@
-//! `quorate health`: the check of a container that has neither a shell nor curl.
+//! `quorate health`: queries a node's HTTP health endpoint, for containers that have neither a shell nor curl.
 
 use crate::failure::Failure;
 use crate::output::Output;
@@ -13,8 +13,8 @@ Examples:
   quorate health                                            check that the local node is serving
   quorate health --url http://127.0.0.1:7431/healthz        check that its process is alive";
 
-/// The answer is a line or two; more is cut.
-const ANSWER_BYTES_MAX: u64 = 4096;
+/// A response has only a line or two. Longer responses are truncated.
+const RESPONSE_BYTES_MAX: u64 = 4096;
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -27,32 +27,32 @@ pub(crate) struct HealthArgs {
         default_value = "http://127.0.0.1:7431/readyz"
     )]
     url: String,
-    /// How long to wait for an answer.
+    /// How long to wait for a response.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = humantime::parse_duration)]
     timeout: Duration,
 }
 
 pub(crate) async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
-    let (address, path) = parts(&args.url)?;
-    let silent = |why: String| Failure::Unhealthy { url: args.url.clone(), why };
-    let answer = tokio::time::timeout(args.timeout, get(address, path)).await;
-    let answer = answer.map_err(|_| silent(format!("no answer within {:?}", args.timeout)))?;
-    let answer = answer.map_err(|error| silent(error.to_string()))?;
-    match read_answer(&answer) {
-        (Some(200), said) => output.result(said, &json!({ "url": args.url, "answer": said })),
-        (Some(_), said) => Err(silent(said.to_owned())),
-        (None, _) => Err(silent("the answer is not HTTP".to_owned())),
+    let (address, path) = split_url(&args.url)?;
+    let unhealthy = |why: String| Failure::Unhealthy { url: args.url.clone(), why };
+    let response = tokio::time::timeout(args.timeout, get(address, path)).await;
+    let response = response.map_err(|_| unhealthy(format!("no response within {:?}", args.timeout)))?;
+    let response = response.map_err(|error| unhealthy(error.to_string()))?;
+    match parse_response(&response) {
+        (Some(200), body) => output.result(body, &json!({ "url": args.url, "answer": body })),
+        (Some(_), body) => Err(unhealthy(body.to_owned())),
+        (None, _) => Err(unhealthy("the response is not valid HTTP".to_owned())),
     }
 }
 
-/// `HOST:PORT` and the path of a URL.
-fn parts(url: &str) -> Result<(&str, &str), Failure> {
+/// Splits a URL into `HOST:PORT` and the path.
+fn split_url(url: &str) -> Result<(&str, &str), Failure> {
     let rest = url.strip_prefix("http://");
     let parts = rest.map(|rest| rest.split_at(rest.find('/').unwrap_or(rest.len())));
     let has_port = |address: &str| address.rsplit_once(':').is_some_and(|(_, p)| p.parse::<u16>().is_ok());
     match parts {
         Some((address, path)) if has_port(address) => Ok((address, if path.is_empty() { "/" } else { path })),
-        _ => Err(Failure::Usage(format!("{url:?} is not http://HOST:PORT/PATH"))),
+        _ => Err(Failure::Usage(format!("invalid URL {url:?}: expected http://HOST:PORT/PATH"))),
     }
 }
 
@@ -60,14 +60,14 @@ async fn get(address: &str, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let mut response = Vec::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
-/// The status, and what was said.
-fn read_answer(answer: &str) -> (Option<u16>, &str) {
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
+/// Returns the status code and the body of an HTTP response.
+fn parse_response(response: &str) -> (Option<u16>, &str) {
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((response, ""));
     let status = head.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1));
     (status.and_then(|s| s.parse().ok()), body.trim())
 }
@@ -77,21 +77,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_is_taken_apart() {
-        assert_eq!(parts("http://127.0.0.1:7431/readyz").unwrap(), ("127.0.0.1:7431", "/readyz"));
-        assert_eq!(parts("http://[::1]:80").unwrap(), ("[::1]:80", "/"));
+    fn url_is_split_into_address_and_path() {
+        assert_eq!(split_url("http://127.0.0.1:7431/readyz").unwrap(), ("127.0.0.1:7431", "/readyz"));
+        assert_eq!(split_url("http://[::1]:80").unwrap(), ("[::1]:80", "/"));
         for bad in ["", "127.0.0.1:1/x", "https://a:1/x", "http://a/x", "http://a:99999/x"] {
-            assert!(matches!(parts(bad), Err(Failure::Usage(_))), "{bad}");
+            assert!(matches!(split_url(bad), Err(Failure::Usage(_))), "{bad}");
         }
     }
 
     #[test]
-    fn answers_are_told_apart() {
-        assert_eq!(read_answer("HTTP/1.1 200 OK\r\na: b\r\n\r\nready\n"), (Some(200), "ready"));
+    fn status_and_body_are_parsed() {
+        assert_eq!(parse_response("HTTP/1.1 200 OK\r\na: b\r\n\r\nready\n"), (Some(200), "ready"));
         let unready = "HTTP/1.1 503 Service Unavailable\r\n\r\nno leader\n";
-        assert_eq!(read_answer(unready), (Some(503), "no leader"));
+        assert_eq!(parse_response(unready), (Some(503), "no leader"));
         for other in ["", "SSH-2.0-x", "HTTP/1.1 abc"] {
-            assert_eq!(read_answer(other).0, None, "{other}");
+            assert_eq!(parse_response(other).0, None, "{other}");
         }
     }
 }

@@ -1,27 +1,31 @@
-//! `quorate import`
+//! `quorate import`: publishes JSON lines exactly once, even if the import is interrupted and repeated.
+//!
+//! The lines are published through a named producer, with consecutive sequence numbers on each shard. A repeated import
+//! assigns the same numbers, so the cluster recognizes the lines that it has already stored. After a refusal, the lines
+//! that were not stored are written to a *remainder file*.
 
-use super::backup::partial;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::input;
-use crate::line::{self, LINE_BYTES_MAX};
+use crate::json_line::{self, LINE_BYTES_MAX};
 use crate::output::Output;
+use crate::partial_file::{partial_path, sync_and_rename};
 use clap::Args;
 use quorate_client::{
-    Client, Confirmation, Message, Numbered, Producer, ProducerOptions, PublishError, Refusal, Shards,
+    Client, Confirmation, Message, Producer, ProducerOptions, PublishError, Refusal, Sequenced, Shards,
 };
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufWriter};
 
-/// Confirmations that are kept waiting while more lines are read. Far fewer than the answers that the cluster keeps of a producer: a
-/// refusal is told again.
+/// Maximum number of unconfirmed lines. It is far below the size of a producer's reply cache, so a repeated import
+/// receives the same refusals again.
 const WINDOW: usize = 1_000;
-/// Bytes of their lines, which are kept until they are stored.
+/// Maximum total size of the unconfirmed lines, which stay in memory until they are confirmed.
 const WINDOW_BYTES: usize = 64 << 20;
 
 const EXAMPLES: &str = "\
@@ -67,14 +71,14 @@ pub(crate) async fn run(args: ImportArgs, output: Output) -> Result<(), Failure>
         .is_ok_and(|rest| std::fs::canonicalize(&args.file).is_ok_and(|f| f == rest))
     {
         let text = format!(
-            "{} has what producer {} did not store, and would be replaced: import it as another producer",
+            "{} contains the lines that producer {} did not store, and this import would overwrite it: use another --producer",
             rest.display(),
             args.producer
         );
         return Err(Failure::Usage(text));
     }
     let mut input = input::open(&args.file).await?;
-    let mut importer = Importer::begin(&args).await?;
+    let mut importer = Importer::connect(&args).await?;
     let spinner = output.spinner("importing");
     let mut number = 0;
     while let Some(line) = next_line(&mut input).await.map_err(|e| bad_line(&args, number + 1, e))? {
@@ -82,83 +86,82 @@ pub(crate) async fn run(args: ImportArgs, output: Output) -> Result<(), Failure>
         if line.trim_ascii().is_empty() {
             continue;
         }
-        let message = line::decode(&line).map_err(|e| bad_line(&args, number, std::io::Error::other(e)))?;
+        let message =
+            json_line::decode(&line).map_err(|e| bad_line(&args, number, std::io::Error::other(e)))?;
         importer.send(&args.topic, number, (line, message)).await?;
         spinner.set_message(format!("{} stored", importer.stored));
     }
     importer.confirm_all().await?;
     spinner.finish_and_clear();
-    let Importer { stored, known, rest, .. } = importer;
+    let Importer { stored, duplicates, rest, .. } = importer;
     if let Some(rest) = rest {
-        return Err(rest.end(number).await);
+        return Err(rest.finish(number).await);
     }
-    let before = if known > 0 { format!(", {known} were stored before") } else { String::new() };
-    let document = json!({ "topic": args.topic, "lines": number, "messages": stored, "known": known });
-    output.result(format!("{stored} messages of {number} lines stored{before}"), &document)
+    let before = if duplicates > 0 { format!("; {duplicates} were already stored") } else { String::new() };
+    let document =
+        json!({ "topic": args.topic, "lines": number, "messages": stored, "duplicates": duplicates });
+    output.result(format!("imported {stored} messages from {number} lines{before}"), &document)
 }
 
-/// Where lines go that are not stored.
+/// Returns the path of the remainder file.
 fn rest_path(args: &ImportArgs) -> PathBuf {
     args.rest.clone().unwrap_or_else(|| format!("{}.rest.jsonl", args.producer).into())
 }
 
 fn bad_line(args: &ImportArgs, number: u64, source: std::io::Error) -> Failure {
-    let name = if input::is_standard(&args.file) {
-        "standard input".into()
-    } else {
-        args.file.display().to_string()
-    };
+    let name =
+        if input::is_stdin(&args.file) { "standard input".into() } else { args.file.display().to_string() };
     Failure::Input { path: format!("{name}, line {number}").into(), source }
 }
 
-/// The next line; `None` at the end.
+/// Reads the next line, or returns `None` at the end of the input.
 async fn next_line(input: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let read = input.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
     if read == LINE_BYTES_MAX && line.last() != Some(&b'\n') {
-        return Err(std::io::Error::other(format!("it is longer than {LINE_BYTES_MAX} bytes")));
+        return Err(std::io::Error::other(format!("the line is longer than {LINE_BYTES_MAX} bytes")));
     }
     Ok((read > 0).then_some(line))
 }
 
-/// Publishes lines, each on the shard where it belongs, under the number that it has there.
+/// Publishes each line to its shard, with the next sequence number of that shard.
 struct Importer {
     client: Client,
-    /// Where the topic is; `None`: spread over all.
+    /// The shard of the topic, or `None` if the topic is spread over all shards.
     home: Option<u32>,
     shards: Shards,
     name: String,
     options: ProducerOptions,
-    /// By shard: its producer, and the number of the next line there.
+    /// The producer of each shard, and the sequence number of the next line on that shard.
     producers: BTreeMap<u32, (Producer, u64)>,
-    waiting: VecDeque<Sent>,
-    /// Of the lines that wait.
-    waiting_bytes: usize,
+    unconfirmed: VecDeque<PendingLine>,
+    /// Total size of the lines in `unconfirmed`.
+    unconfirmed_bytes: usize,
     stored: u64,
-    /// Lines that were stored before.
-    known: u64,
-    /// Since a line was refused.
-    rest: Option<Rest>,
+    /// Number of lines that were already stored.
+    duplicates: u64,
+    /// The remainder file, which is created at the first refusal.
+    rest: Option<RemainderFile>,
     rest_path: PathBuf,
 }
 
-/// A line on its way.
-struct Sent {
+/// A line that was sent and is not confirmed yet.
+struct PendingLine {
     line: Vec<u8>,
-    /// It had no number before this import began.
+    /// True if no earlier import has used the line's sequence number.
     is_new: bool,
-    confirmation: Numbered<Confirmation>,
+    confirmation: Sequenced<Confirmation>,
 }
 
 impl Importer {
-    async fn begin(args: &ImportArgs) -> Result<Self, Failure> {
+    async fn connect(args: &ImportArgs) -> Result<Self, Failure> {
         let client = connect(&args.client).await?;
         let shards = client.shards().await?;
-        let home = shards.home_of(&args.topic);
-        let on_home = if shards.are_several() { client.on_shard(home) } else { client.clone() };
+        let home = shards.home_shard(&args.topic);
+        let on_home = if shards.is_sharded() { client.on_shard(home) } else { client.clone() };
         let described = on_home.describe_topic(&args.topic).await?;
         let config = described.topic.and_then(|topic| topic.config).unwrap_or_default();
-        let home = (!config.spread_by_key || !shards.are_several()).then_some(home);
+        let home = (!config.spread_by_key || !shards.is_sharded()).then_some(home);
         let (timeout, expiry) = (args.client.timeout, args.expiry);
         Ok(Self {
             client,
@@ -167,10 +170,10 @@ impl Importer {
             name: args.producer.clone(),
             options: ProducerOptions { timeout, expiry, ..ProducerOptions::default() },
             producers: BTreeMap::new(),
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            unconfirmed: VecDeque::new(),
+            unconfirmed_bytes: 0,
             stored: 0,
-            known: 0,
+            duplicates: 0,
             rest: None,
             rest_path: rest_path(args),
         })
@@ -182,20 +185,22 @@ impl Importer {
         number: u64,
         (line, message): (Vec<u8>, Message),
     ) -> Result<(), Failure> {
-        // Where a repeat has it as well.
-        let anywhere = || u32::try_from(number % u64::from(self.shards.count())).unwrap_or_default();
-        let shard = self.home.or_else(|| self.shards.of_key(&message.key)).unwrap_or_else(anywhere);
+        // A message without a key is placed by its line number, so that a repeated import chooses the same shard.
+        let by_line_number = || u32::try_from(number % u64::from(self.shards.count())).unwrap_or_default();
+        let shard =
+            self.home.or_else(|| self.shards.shard_for_key(&message.key)).unwrap_or_else(by_line_number);
         if !self.producers.contains_key(&shard) {
             let client =
-                if self.shards.are_several() { self.client.on_shard(shard) } else { self.client.clone() };
+                if self.shards.is_sharded() { self.client.on_shard(shard) } else { self.client.clone() };
             let producer = client.producer(&self.name, self.options.clone()).await?;
             self.producers.insert(shard, (producer, 1));
         }
         let is_new = self.producers.get(&shard).is_some_and(|(p, next)| *next > p.last_sequence());
         if is_new {
-            // Whether a line was refused, now or in the import that this one repeats, is known before another number is used: what
-            // is behind it goes to the same file each time, and is not stored as well.
-            if self.rest.is_some() || self.waiting.back().is_some_and(|last| !last.is_new) {
+            // Before using a new sequence number, find out whether a line was refused, in this import or in the one
+            // that it repeats. The lines after a refusal must go to the remainder file every time, and must not be
+            // stored as well.
+            if self.rest.is_some() || self.unconfirmed.back().is_some_and(|last| !last.is_new) {
                 self.confirm_all().await?;
             }
             if let Some(rest) = &mut self.rest {
@@ -205,32 +210,34 @@ impl Importer {
         if let Some((producer, next)) = self.producers.get_mut(&shard) {
             let confirmation = producer.send_at(*next, topic, [message]).await?;
             *next += 1;
-            self.waiting_bytes += line.len();
-            self.waiting.push_back(Sent { line, is_new, confirmation });
+            self.unconfirmed_bytes += line.len();
+            self.unconfirmed.push_back(PendingLine { line, is_new, confirmation });
         }
-        while self.waiting.len() > WINDOW || self.waiting_bytes > WINDOW_BYTES {
-            self.confirm().await?;
+        while self.unconfirmed.len() > WINDOW || self.unconfirmed_bytes > WINDOW_BYTES {
+            self.confirm_oldest().await?;
         }
         Ok(())
     }
 
     async fn confirm_all(&mut self) -> Result<(), Failure> {
-        while !self.waiting.is_empty() {
-            self.confirm().await?;
+        while !self.unconfirmed.is_empty() {
+            self.confirm_oldest().await?;
         }
         Ok(())
     }
 
-    async fn confirm(&mut self) -> Result<(), Failure> {
-        let Some(Sent { line, is_new, confirmation }) = self.waiting.pop_front() else { return Ok(()) };
-        self.waiting_bytes -= line.len();
+    async fn confirm_oldest(&mut self) -> Result<(), Failure> {
+        let Some(PendingLine { line, is_new, confirmation }) = self.unconfirmed.pop_front() else {
+            return Ok(());
+        };
+        self.unconfirmed_bytes -= line.len();
         match confirmation.await {
             Ok(receipt) if is_new && !receipt.duplicate => self.stored += 1,
-            Ok(_) | Err(PublishError::Duplicate) => self.known += 1,
+            Ok(_) | Err(PublishError::Duplicate) => self.duplicates += 1,
             Err(PublishError::Refused(refusal)) if !refusal.reason.ends_session() => {
                 let rest = match self.rest.take() {
                     Some(rest) => rest,
-                    None => Rest::begin(self.rest_path.clone(), refusal).await?,
+                    None => RemainderFile::create(self.rest_path.clone(), refusal).await?,
                 };
                 self.rest.insert(rest).add(&line).await?;
             }
@@ -240,22 +247,22 @@ impl Importer {
     }
 }
 
-/// Lines that are not stored, in a file that appears when all of them are in it.
-struct Rest {
-    /// Of the first of them.
+/// The remainder file: the lines that were not stored. It gets its final name only when it is complete.
+struct RemainderFile {
+    /// The refusal of the first line in the file.
     refusal: Refusal,
     path: PathBuf,
     file: BufWriter<File>,
     lines: u64,
 }
 
-impl Rest {
-    async fn begin(path: PathBuf, refusal: Refusal) -> Result<Self, Failure> {
-        match File::create(partial(&path)).await {
+impl RemainderFile {
+    async fn create(path: PathBuf, refusal: Refusal) -> Result<Self, Failure> {
+        match File::create(partial_path(&path)).await {
             Ok(file) => Ok(Self { refusal, path, file: BufWriter::new(file), lines: 0 }),
             Err(error) => {
                 let text = format!(
-                    "{}; what is not stored cannot be written to {} ({error}): say --rest, and repeat the import",
+                    "{}; cannot write the remaining lines to {} ({error}): repeat the import with --rest PATH",
                     refusal.message,
                     path.display()
                 );
@@ -271,25 +278,19 @@ impl Rest {
         written.map_err(|source| Failure::Directory { path: self.path.clone(), source })
     }
 
-    /// Says how the import ended.
-    async fn end(self, lines: u64) -> Failure {
+    /// Completes the file and returns the error to report. `lines` is the number of lines in the input.
+    async fn finish(self, lines: u64) -> Failure {
         let Self { refusal, path, file, lines: left } = self;
-        if let Err(source) = put(file, &path).await {
+        if let Err(source) = sync_and_rename(file, &path).await {
             return Failure::Directory { path, source };
         }
         let text = format!(
-            "{}; {left} of {lines} lines are not stored: they are in {}, to be imported as another producer",
+            "{}; {left} of {lines} lines were not stored and are in {}: import that file with another --producer",
             refusal.message,
             path.display()
         );
         Failure::Refused(Refusal::new(refusal.reason, text))
     }
-}
-
-async fn put(mut file: BufWriter<File>, path: &Path) -> std::io::Result<()> {
-    file.flush().await?;
-    file.get_ref().sync_all().await?;
-    tokio::fs::rename(partial(path), path).await
 }
 
 #[cfg(test)]
@@ -298,7 +299,7 @@ mod tests {
     use tokio::io::BufReader;
 
     #[tokio::test]
-    async fn lines_are_taken_one_by_one_and_none_is_too_long() {
+    async fn lines_are_split_and_overlong_lines_are_rejected() {
         let mut input = BufReader::new(&b"one\ntwo"[..]);
         assert_eq!(next_line(&mut input).await.unwrap().as_deref(), Some(&b"one\n"[..]));
         assert_eq!(next_line(&mut input).await.unwrap().as_deref(), Some(&b"two"[..]));

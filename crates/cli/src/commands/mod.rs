@@ -1,4 +1,4 @@
-//! One file per command: its arguments, and what it does with them.
+//! The commands of the binary. Each has a module with its arguments and a `run` function.
 
 mod backoff;
 pub(crate) mod backup;
@@ -12,8 +12,8 @@ pub(crate) mod dev;
 pub(crate) mod export;
 pub(crate) mod health;
 pub(crate) mod import;
-mod look;
-pub(crate) mod moving;
+mod inspect;
+pub(crate) mod move_messages;
 pub(crate) mod namespace;
 pub(crate) mod producer;
 pub(crate) mod profile;

@@ -1,4 +1,4 @@
-//! `quorate namespace …`
+//! `quorate namespace`: creates, lists and deletes namespaces.
 
 use crate::args::ClientArgs;
 use crate::clients::connect;
@@ -60,7 +60,7 @@ pub(crate) async fn run(args: NamespaceArgs, output: Output) -> Result<(), Failu
     match args.command {
         NamespaceCommand::Create { name, shards, client } => {
             let namespace = connect(&client).await?.create_namespace(&name, shards).await?;
-            output.result(format!("namespace {name} is there"), &document(&namespace))
+            output.result(format!("namespace {name} is ready"), &document(&namespace))
         }
         NamespaceCommand::List { client } => {
             let all = connect(&client).await?.namespaces().await?;
@@ -76,7 +76,7 @@ pub(crate) async fn run(args: NamespaceArgs, output: Output) -> Result<(), Failu
         }
         NamespaceCommand::Delete { name, client } => {
             connect(&client).await?.delete_namespace(&name).await?;
-            output.result(format!("namespace {name} is deleted"), &json!({ "namespace": name }))
+            output.result(format!("deleted namespace {name}"), &json!({ "namespace": name }))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate producer …`
+//! `quorate producer`: lists, shows and deletes producers, which are named publishers with sequence numbers.
 
 use super::time;
 use crate::args::ClientArgs;
@@ -41,7 +41,7 @@ enum ProducerCommand {
     },
     /// Delete a producer and forget its sequence numbers.
     ///
-    /// Clients that have the producer open are refused.
+    /// Further publishes from clients that have the producer open are refused.
     Delete {
         /// Name of the producer.
         producer: String,
@@ -54,7 +54,7 @@ pub(crate) async fn run(args: ProducerArgs, output: Output) -> Result<(), Failur
     match args.command {
         ProducerCommand::List { client } => {
             let producers = connect(&client).await?.producers().await?;
-            let header = ["PRODUCER", "LAST SEQUENCE", "EPOCH", "LAST SEEN", "REMEMBERED UNTIL", "GROUP"];
+            let header = ["PRODUCER", "LAST SEQUENCE", "EPOCH", "LAST SEEN", "EXPIRES", "GROUP"];
             let documents: Vec<Value> = producers.iter().map(document).collect();
             output.table(&header, producers.iter().map(row).collect(), &documents)
         }
@@ -62,13 +62,13 @@ pub(crate) async fn run(args: ProducerArgs, output: Output) -> Result<(), Failur
             let producer = connect(&client).await?.describe_producer(&producer).await?;
             let [name, last, epoch, seen, until, group] = fields(&producer);
             let text = format!(
-                "producer          {name}\nlast sequence     {last}\nepoch             {epoch}\nlast seen         {seen}\nremembered until  {until}\ngroup             {group}"
+                "producer          {name}\nlast sequence     {last}\nepoch             {epoch}\nlast seen         {seen}\nexpires           {until}\ngroup             {group}"
             );
             output.result(text, &document(&producer))
         }
         ProducerCommand::Delete { producer, client } => {
             connect(&client).await?.delete_producer(&producer).await?;
-            output.result(format!("producer {producer} is deleted"), &json!({ "producer": producer }))
+            output.result(format!("deleted producer {producer}"), &json!({ "producer": producer }))
         }
     }
 }
@@ -82,8 +82,8 @@ fn fields(producer: &v1::Producer) -> [String; 6] {
         producer.name.clone(),
         producer.last_sequence.to_string(),
         producer.epoch.to_string(),
-        time::seconds(producer.seen_ms),
-        time::seconds(producer.seen_ms.saturating_add(producer.timeout_ms)),
+        time::format_seconds(producer.last_seen_ms),
+        time::format_seconds(producer.last_seen_ms.saturating_add(producer.timeout_ms)),
         producer.group.to_string(),
     ]
 }
@@ -93,7 +93,7 @@ fn document(producer: &v1::Producer) -> Value {
         "producer": producer.name,
         "last_sequence": producer.last_sequence,
         "epoch": producer.epoch,
-        "seen_ms": producer.seen_ms,
+        "seen_ms": producer.last_seen_ms,
         "timeout_ms": producer.timeout_ms,
         "group": producer.group,
         "shard": producer.shard,

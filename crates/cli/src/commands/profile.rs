@@ -1,4 +1,4 @@
-//! `quorate profile`
+//! `quorate profile`: lists the saved connection settings.
 
 use crate::failure::Failure;
 use crate::output::Output;
@@ -17,7 +17,7 @@ A profile holds the settings for connecting to one cluster. Write your profiles 
   password_file = \"prod/password\"
 
 Further keys are namespace, token_file, cert, cert_key and insecure. Paths are relative to the file.
-Passwords and tokens stay in their own files. Typed options override the profile.
+Passwords and tokens stay in their own files. Options on the command line override the profile.
 
 Examples:
   quorate profile list

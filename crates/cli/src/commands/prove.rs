@@ -1,18 +1,18 @@
-//! `quorate prove`
+//! `quorate prove`: checks the delivery guarantees under load and faults. The test itself is in [`crate::prove`].
 
-use crate::access::{AccessArgs, Reach};
+use crate::access::{AccessArgs, ClusterTarget};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::prove::{Nemesis, Report, Trial, TrialOptions};
 use crate::signals::Signals;
-use crate::throwaway::Throwaway;
+use crate::temp_cluster::TempCluster;
 use clap::Args;
 use quorate_client::OsEntropy;
 use quorate_types::{Entropy, Shards};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Room for whatever a trial writes must not be what stops it: the disk limit has tests of its own.
+/// Disables the free disk space limit, so that it cannot stop a trial. That limit has its own tests.
 const NODE_ARGUMENTS: &[&str] = &["--disk-free-bytes-min=0"];
 
 const EXAMPLES: &str = "\
@@ -89,35 +89,36 @@ impl ProveArgs {
 }
 
 pub(crate) async fn run(args: ProveArgs, output: Output) -> Result<(), Failure> {
-    let mut signals = Signals::catch()?;
+    let signals = Signals::catch()?;
     let proving =
         async { if args.nodes.is_empty() { prove(&args, output).await } else { audit(&args, output).await } };
-    tokio::select! {
-        biased;
-        // The nodes die with us: dropping the future kills them.
-        _ = signals.next() => Err(Failure::Interrupted),
-        ended = proving => ended,
-    }
+    // Dropping the future kills the nodes of a temporary cluster.
+    signals.cancel_on_signal(proving).await.unwrap_or(Err(Failure::Interrupted))
 }
 
 async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     let seed = args.seed.unwrap_or_else(|| OsEntropy.next_u64() % 1_000_000);
     output.note(format!("seed {seed}: three nodes, {} s of kills and pauses", args.duration.as_secs()));
     let starting = output.spinner("starting three nodes");
-    let mut cluster = Throwaway::start(3, args.dir.as_deref(), NODE_ARGUMENTS).await?;
+    let mut cluster = TempCluster::start(3, args.dir.as_deref(), NODE_ARGUMENTS).await?;
     starting.finish_and_clear();
     let directory = cluster.directory().to_owned();
     let options = args.options(Some(&directory), seed);
-    let trial = Trial::new(options, Reach::open(cluster.processes.addresses()), OsEntropy.next_u64(), output);
+    let trial = Trial::new(
+        options,
+        ClusterTarget::without_auth(cluster.processes.addresses()),
+        OsEntropy.next_u64(),
+        output,
+    );
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
     let report = trial.run(Some(nemesis)).await;
-    let keep = args.keep || !report.as_ref().is_ok_and(|r| r.kept);
+    let keep = args.keep || !report.as_ref().is_ok_and(|r| r.passed);
     if let Some(kept) = cluster.stop(keep).await? {
         output.note(format!("data, logs and faults.log are in {}", kept.display()));
     }
     let mut report = report?;
     report.seed = Some(seed);
-    conclude(&report, output)
+    print_verdict(&report, output)
 }
 
 async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
@@ -125,25 +126,29 @@ async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     // An audit needs no files. The container image has no writable temporary directory.
     let directory = tempfile::Builder::new().prefix("quorate-prove-").tempdir().ok();
     let options = args.options(directory.as_ref().map(tempfile::TempDir::path), OsEntropy.next_u64());
-    let trial =
-        Trial::new(options, Reach::new(args.nodes.clone(), &args.access)?, OsEntropy.next_u64(), output);
+    let trial = Trial::new(
+        options,
+        ClusterTarget::new(args.nodes.clone(), &args.access)?,
+        OsEntropy.next_u64(),
+        output,
+    );
     let report = trial.run(None).await?;
-    if !args.keep && report.kept {
+    if !args.keep && report.passed {
         trial.clean_up().await?;
     }
-    conclude(&report, output)
+    print_verdict(&report, output)
 }
 
-fn conclude(report: &Report, output: Output) -> Result<(), Failure> {
+fn print_verdict(report: &Report, output: Output) -> Result<(), Failure> {
     output.result(report.text(), report)?;
-    if !report.kept {
+    if !report.passed {
         let (lost, twice, order) = (report.lost, report.duplicates, report.out_of_order);
-        let text = format!("{lost} lost, {twice} duplicates, {order} out of order; see the ledger above");
-        return Err(Failure::PromiseBroken(text));
+        let text = format!("{lost} lost, {twice} duplicates, {order} out of order; see the report above");
+        return Err(Failure::GuaranteeViolated(text));
     }
     if report.counts.confirmed == 0 {
-        return Err(Failure::Inconclusive("not a single message was confirmed".to_owned()));
+        return Err(Failure::Inconclusive("no message was confirmed".to_owned()));
     }
-    output.note("\nThe promise was kept.");
+    output.note("\nAll checks passed.");
     Ok(())
 }

@@ -1,16 +1,17 @@
-//! `quorate publish`
+//! `quorate publish`: publishes one message, or one message per line of a file or of standard input.
 
 use super::time;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
+use crate::message_text::parse_header;
 use crate::output::Output;
 use crate::suggest::closest;
 use bytes::Bytes;
 use clap::Args;
 use quorate_client::{
-    Client, Confirmation, Message, Numbered, OsEntropy, Producer, ProducerOptions, PublishError, Publisher,
-    PublisherOptions, Receipt, TraceParent,
+    Client, Confirmation, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher,
+    PublisherOptions, Receipt, Sequenced, TraceParent,
 };
 use quorate_types::{Entropy, Millis};
 use serde_json::json;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, stdin};
 
-/// Confirmations that are kept waiting while more lines are read.
+/// Maximum number of unconfirmed messages while more lines are read.
 const WINDOW: usize = 1_000;
 
 const EXAMPLES: &str = "\
@@ -57,10 +58,13 @@ pub(crate) struct PublishArgs {
     #[arg(long, short, default_value = "")]
     subject: String,
     /// Message key, used for ordering, sharding and compaction.
+    ///
+    /// Messages with the same key stay in order in key-shared subscriptions, and replace each other in compacted
+    /// topics.
     #[arg(long, short, default_value = "")]
     key: String,
     /// Header as NAME=VALUE; may be repeated.
-    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
     /// Id for detecting duplicates; only for a single message.
     ///
@@ -103,31 +107,26 @@ pub(crate) struct PublishArgs {
     client: ClientArgs,
 }
 
-/// Whoever types a command wants to see what becomes of it.
+/// Starts a trace that is marked as sampled, because the user asked for it explicitly.
 fn begin_trace() -> TraceParent {
     let entropy = OsEntropy;
-    TraceParent::begin([entropy.next_u64(), entropy.next_u64()], entropy.next_u64(), true)
-}
-
-pub(super) fn header(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or_else(|| format!("{text:?} is not NAME=VALUE"))?;
-    Ok((name.to_owned(), value.to_owned()))
+    TraceParent::new_root([entropy.next_u64(), entropy.next_u64()], entropy.next_u64(), true)
 }
 
 pub(crate) async fn run(args: PublishArgs, output: Output) -> Result<(), Failure> {
     let client = connect(&args.client).await?;
     match (&args.message, &args.file) {
-        (Some(text), _) => one(&args, &client, text.clone().into(), output).await,
+        (Some(text), _) => publish_one(&args, &client, text.clone().into(), output).await,
         (None, Some(path)) if args.lines => {
             let file = File::open(path).await.map_err(|e| unreadable(path, e))?;
-            many(&args, &client, BufReader::new(file), path, output).await
+            publish_lines(&args, &client, BufReader::new(file), path, output).await
         }
         (None, Some(path)) => {
             let content = tokio::fs::read(path).await.map_err(|e| unreadable(path, e))?;
-            one(&args, &client, content.into(), output).await
+            publish_one(&args, &client, content.into(), output).await
         }
         (None, None) => {
-            many(&args, &client, BufReader::new(stdin()), Path::new("standard input"), output).await
+            publish_lines(&args, &client, BufReader::new(stdin()), Path::new("standard input"), output).await
         }
     }
 }
@@ -151,48 +150,50 @@ impl PublishArgs {
         if self.trace { message.trace(begin_trace()) } else { message }
     }
 
-    async fn publisher(&self, client: &Client) -> Result<As, Failure> {
+    async fn publisher(&self, client: &Client) -> Result<Sender, Failure> {
         let (timeout, mandatory) = (self.client.timeout, self.mandatory);
         let Some(name) = &self.producer else {
             let options = PublisherOptions { timeout, mandatory, ..PublisherOptions::default() };
-            return Ok(As::Nobody(client.publisher(options)));
+            return Ok(Sender::Anonymous(client.publisher(options)));
         };
         let options =
             ProducerOptions { timeout, expiry: self.expiry, mandatory, ..ProducerOptions::default() };
         let producer = client.producer(name, options).await?;
         let next = self.sequence.unwrap_or(producer.last_sequence() + 1);
-        Ok(As::Producer(producer, next))
+        Ok(Sender::Producer(producer, next))
     }
 }
 
-/// As whom is published.
-enum As {
-    Nobody(Publisher),
-    /// And the number of the next message.
+/// The publisher to use, depending on `--producer`.
+enum Sender {
+    Anonymous(Publisher),
+    /// A named producer, and the sequence number of the next message.
     Producer(Producer, u64),
 }
 
-/// What is waited for.
-enum Sent {
+/// The pending confirmation of a message that was sent.
+enum PendingConfirm {
     Message(Confirmation),
-    Numbered(Numbered<Confirmation>),
+    Numbered(Sequenced<Confirmation>),
 }
 
-impl As {
-    async fn send(&mut self, topic: &str, message: Message) -> Result<Sent, Failure> {
+impl Sender {
+    async fn send(&mut self, topic: &str, message: Message) -> Result<PendingConfirm, Failure> {
         match self {
-            Self::Nobody(publisher) => Ok(Sent::Message(publisher.send(topic, message).await?)),
+            Self::Anonymous(publisher) => Ok(PendingConfirm::Message(publisher.send(topic, message).await?)),
             Self::Producer(producer, next) => {
                 let sent = producer.send_at(*next, topic, [message]).await?;
                 *next += 1;
-                Ok(Sent::Numbered(sent))
+                Ok(PendingConfirm::Numbered(sent))
             }
         }
     }
 }
 
-impl Sent {
-    /// The number, if there is one, and where the message is; nothing when it was published so long ago that nobody knows.
+impl PendingConfirm {
+    /// Waits for the confirmation. Returns the sequence number (for a producer) and the receipt.
+    ///
+    /// The receipt is `None` for a duplicate whose original result is no longer in the reply cache.
     async fn confirmed(self) -> Result<(Option<u64>, Option<Receipt>), Failure> {
         match self {
             Self::Message(confirmation) => Ok((None, Some(confirmation.await?))),
@@ -208,24 +209,29 @@ impl Sent {
     }
 }
 
-async fn one(args: &PublishArgs, client: &Client, payload: Bytes, output: Output) -> Result<(), Failure> {
+async fn publish_one(
+    args: &PublishArgs,
+    client: &Client,
+    payload: Bytes,
+    output: Output,
+) -> Result<(), Failure> {
     let topic = &args.topic;
     let sent = args.publisher(client).await?.send(topic, args.message(payload)).await?;
     let (sequence, receipt) = sent.confirmed().await?;
     let Some(receipt) = receipt else {
-        let text = "was published before under this number, and not again";
+        let text = "duplicate: this sequence number was already published; the message was not stored again";
         return output.result(text, &json!({ "topic": topic, "sequence": sequence, "duplicate": true }));
     };
     let (at, outcome) = (format!("{topic}@{}", receipt.offset), outcome(&receipt));
     let text = match outcome {
-        "duplicate" => format!("duplicate: stored before at {at}, and not stored again"),
+        "duplicate" => format!("duplicate: already stored at {at}; the message was not stored again"),
         "discarded" => {
             format!(
-                "discarded: no subscription matched, and topic {topic} retains nothing (offset {})",
+                "discarded: no subscription matched, and topic {topic} has no retention (offset {})",
                 receipt.offset
             )
         }
-        _ => format!("stored at {at}, {}", routed(&receipt)),
+        _ => format!("stored at {at}, {}", routing_text(&receipt)),
     };
     let document = json!({
         "sequence": sequence,
@@ -255,7 +261,7 @@ async fn warn_of_typo(client: &Client, topic: &str, output: Output) {
     }
 }
 
-/// What became of a message that was published alone.
+/// Returns the name of the outcome of a single publish.
 fn outcome(receipt: &Receipt) -> &'static str {
     if receipt.duplicate {
         "duplicate"
@@ -266,7 +272,7 @@ fn outcome(receipt: &Receipt) -> &'static str {
     }
 }
 
-fn routed(receipt: &Receipt) -> String {
+fn routing_text(receipt: &Receipt) -> String {
     match receipt.routed {
         0 => "no subscription matched".to_owned(),
         1 => "routed to 1 subscription".to_owned(),
@@ -274,17 +280,17 @@ fn routed(receipt: &Receipt) -> String {
     }
 }
 
-/// What is said of messages that were not stored.
-fn not_stored(duplicates: u64, discarded: u64) -> String {
+/// Formats the numbers of messages that were not stored, as a suffix of the summary.
+fn not_stored_text(duplicates: u64, discarded: u64) -> String {
     let counts = [
-        (duplicates, "published before, and not stored again"),
-        (discarded, "discarded: no subscription matched, and the topic retains nothing"),
+        (duplicates, "already published and not stored again"),
+        (discarded, "discarded: no subscription matched, and the topic has no retention"),
     ];
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     counts.map(|(count, what)| format!("; {count} {what}")).collect::<Vec<_>>().concat()
 }
 
-async fn many(
+async fn publish_lines(
     args: &PublishArgs,
     client: &Client,
     lines: impl AsyncBufRead + Unpin,
@@ -294,18 +300,23 @@ async fn many(
     let mut publisher = args.publisher(client).await?;
     let spinner = output.spinner("publishing");
     let mut lines = lines.split(b'\n');
-    let mut waiting = VecDeque::new();
+    let mut unconfirmed = VecDeque::new();
     let (mut count, mut first, mut last) = (0_u64, None, None);
     let (mut duplicates, mut discarded, mut last_sequence) = (0_u64, 0_u64, None);
     let mut confirmed = |(sequence, receipt): (Option<u64>, Option<Receipt>)| {
         last_sequence = sequence;
-        if receipt.as_ref().is_none_or(|receipt| receipt.duplicate) {
+        let Some(receipt) = receipt else {
             duplicates += 1;
+            return;
+        };
+        if receipt.duplicate {
+            duplicates += 1;
+        } else if receipt.discarded > 0 {
+            discarded += 1;
+            return;
         } else {
             count += 1;
         }
-        let Some(receipt) = receipt else { return };
-        discarded += u64::from(receipt.discarded);
         first.get_or_insert(receipt.offset);
         last = Some(receipt.offset);
         spinner.set_message(format!("{count} confirmed"));
@@ -314,18 +325,17 @@ async fn many(
         if !args.message_id.is_empty()
             && lines.next_segment().await.map_err(|e| unreadable(source, e))?.is_some()
         {
-            let text =
-                "--message-id is the id of one message, and each line is one: publish them by themselves";
+            let text = "--message-id applies to a single message, but the input has several lines: publish each line separately";
             return Err(Failure::Usage(text.to_owned()));
         }
-        waiting.push_back(publisher.send(&args.topic, args.message(line.into())).await?);
-        while waiting.len() > WINDOW {
-            if let Some(oldest) = waiting.pop_front() {
-                confirmed(oldest.confirmed().await?);
-            }
+        unconfirmed.push_back(publisher.send(&args.topic, args.message(line.into())).await?);
+        if unconfirmed.len() > WINDOW
+            && let Some(oldest) = unconfirmed.pop_front()
+        {
+            confirmed(oldest.confirmed().await?);
         }
     }
-    for confirmation in waiting {
+    for confirmation in unconfirmed {
         confirmed(confirmation.confirmed().await?);
     }
     spinner.finish_and_clear();
@@ -334,10 +344,11 @@ async fn many(
         (Some(first), Some(last)) if count > 0 => {
             format!("{count} messages stored, {topic}@{first} to {topic}@{last}")
         }
-        _ if duplicates > 0 => "nothing new".to_owned(),
+        _ if duplicates > 0 => "no new messages".to_owned(),
+        _ if discarded > 0 => "no messages stored".to_owned(),
         _ => "nothing to publish".to_owned(),
     };
-    let text = text + &not_stored(duplicates, discarded);
+    let text = text + &not_stored_text(duplicates, discarded);
     let document = json!({
         "topic": topic,
         "messages": count,
@@ -348,15 +359,4 @@ async fn many(
         "last_sequence": last_sequence,
     });
     output.result(text, &document)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::header;
-
-    #[test]
-    fn header_is_split_at_the_first_equals_sign() {
-        assert_eq!(header("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
-        assert!(header("nothing").is_err());
-    }
 }

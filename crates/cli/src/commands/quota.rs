@@ -1,11 +1,11 @@
-//! `quorate quota …`
+//! `quorate quota`: sets, lists and deletes the limits on the publish rate and streams of a namespace or user.
 
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::{Args, Subcommand};
-use quorate_client::v1::{self, quota::Of};
+use quorate_client::v1::{self, quota::Scope};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
@@ -30,7 +30,7 @@ enum QuotaCommand {
     /// Create or replace a quota.
     Set {
         #[command(flatten)]
-        of: OfArgs,
+        of: QuotaTarget,
         /// Maximum messages published per second.
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
         messages_per_second: Option<u64>,
@@ -51,16 +51,16 @@ enum QuotaCommand {
     /// Delete a quota.
     Delete {
         #[command(flatten)]
-        of: OfArgs,
+        of: QuotaTarget,
         #[command(flatten)]
         client: ClientArgs,
     },
 }
 
-/// Whose quota.
+/// The namespace or user that a quota applies to.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
-struct OfArgs {
+struct QuotaTarget {
     /// Namespace that the quota applies to.
     #[arg(long, value_name = "NAME")]
     of_namespace: Option<String>,
@@ -69,18 +69,18 @@ struct OfArgs {
     of_user: Option<String>,
 }
 
-impl OfArgs {
-    fn of(self) -> Option<Of> {
-        self.of_namespace.map(Of::Namespace).or(self.of_user.map(Of::User))
+impl QuotaTarget {
+    fn of(self) -> Option<Scope> {
+        self.of_namespace.map(Scope::Namespace).or(self.of_user.map(Scope::User))
     }
 }
 
 pub(crate) async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
     match args.command {
         QuotaCommand::Set { of, messages_per_second, bytes_per_second, streams_max, client } => {
-            let quota = v1::Quota { of: of.of(), messages_per_second, bytes_per_second, streams_max };
+            let quota = v1::Quota { scope: of.of(), messages_per_second, bytes_per_second, streams_max };
             connect(&client).await?.put_quota(quota.clone()).await?;
-            output.result(format!("{} has this quota", named(&quota)), &document(&quota))
+            output.result(format!("set the quota of {}", target_name(&quota)), &document(&quota))
         }
         QuotaCommand::List { client } => {
             let all = connect(&client).await?.quotas().await?;
@@ -88,34 +88,34 @@ pub(crate) async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> 
             let row = |quota: &v1::Quota| {
                 let streams = quota.streams_max.map(u64::from);
                 let bounds = [quota.messages_per_second, quota.bytes_per_second, streams];
-                std::iter::once(named(quota)).chain(bounds.map(shown)).collect()
+                std::iter::once(target_name(quota)).chain(bounds.map(shown)).collect()
             };
             let documents: Vec<Value> = all.iter().map(document).collect();
-            let header = ["OF", "MESSAGES/S", "BYTES/S", "STREAMS"];
+            let header = ["APPLIES TO", "MESSAGES/S", "BYTES/S", "STREAMS"];
             output.table(&header, all.iter().map(row).collect(), &documents)
         }
         QuotaCommand::Delete { of, client } => {
-            let quota = v1::Quota { of: of.of(), ..Default::default() };
-            if let Some(of) = quota.of.clone() {
+            let quota = v1::Quota { scope: of.of(), ..Default::default() };
+            if let Some(of) = quota.scope.clone() {
                 connect(&client).await?.delete_quota(of).await?;
             }
-            output.result(format!("{} has no quota", named(&quota)), &document(&quota))
+            output.result(format!("{} now has no quota", target_name(&quota)), &document(&quota))
         }
     }
 }
 
-fn named(quota: &v1::Quota) -> String {
-    match &quota.of {
-        Some(Of::Namespace(name)) => format!("namespace {name}"),
-        Some(Of::User(name)) => format!("user {name}"),
-        None => "nobody".to_owned(),
+fn target_name(quota: &v1::Quota) -> String {
+    match &quota.scope {
+        Some(Scope::Namespace(name)) => format!("namespace {name}"),
+        Some(Scope::User(name)) => format!("user {name}"),
+        None => "(unknown)".to_owned(),
     }
 }
 
 fn document(quota: &v1::Quota) -> Value {
-    let (namespace, user) = match &quota.of {
-        Some(Of::Namespace(name)) => (Some(name), None),
-        Some(Of::User(name)) => (None, Some(name)),
+    let (namespace, user) = match &quota.scope {
+        Some(Scope::Namespace(name)) => (Some(name), None),
+        Some(Scope::User(name)) => (None, Some(name)),
         None => (None, None),
     };
     json!({

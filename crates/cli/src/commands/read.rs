@@ -1,10 +1,10 @@
-//! `quorate read`
+//! `quorate read`: prints the retained messages of a topic without consuming them.
 
-use super::consume::{message_document, message_line, raw_line};
 use super::time;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
+use crate::message_text::{message_document, message_line, raw_line};
 use crate::output::Output;
 use clap::Args;
 use quorate_client::{ReadFrom, ReadOptions};

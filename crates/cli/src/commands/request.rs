@@ -1,9 +1,9 @@
-//! `quorate request`
+//! `quorate request`: publishes a message and prints the consumer's reply.
 
-use super::consume::{content_document, raw_line};
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
+use crate::message_text::{insert_content, raw_line};
 use crate::output::Output;
 use clap::Args;
 use quorate_client::Message;
@@ -15,7 +15,7 @@ arrives within --timeout, the request may still have been processed.
 
 Examples:
   quorate request questions 'six times nine'
-  quorate consume questions --reply-with 42          in another terminal: answers";
+  quorate consume questions --reply-with 42          reply from another terminal";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -37,7 +37,7 @@ pub(crate) async fn run(args: RequestArgs, output: Output) -> Result<(), Failure
     let reply = client.request(&args.topic, message, args.client.timeout).await?;
     if output.is_json() {
         let mut document = Map::new();
-        content_document(&mut document, &reply);
+        insert_content(&mut document, &reply);
         return output.document(&Value::Object(document));
     }
     output.bytes(&raw_line(&reply))

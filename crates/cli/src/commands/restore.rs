@@ -1,6 +1,6 @@
-//! `quorate restore`
+//! `quorate restore`: restores namespaces from a backup, optionally under new names.
 
-use super::backup::{restored_document, shard_lines};
+use super::backup::shard_lines;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
@@ -27,7 +27,7 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RestoreArgs {
     /// Namespaces to restore, as NAME or NAME=NEW-NAME [default: all].
-    #[arg(value_name = "NAME[=NEW]", value_parser = renamed)]
+    #[arg(value_name = "NAME[=NEW]", value_parser = parse_rename)]
     namespaces: Vec<(String, String)>,
     /// Backup file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
@@ -36,7 +36,7 @@ pub(crate) struct RestoreArgs {
     client: ClientArgs,
 }
 
-fn renamed(text: &str) -> Result<(String, String), String> {
+fn parse_rename(text: &str) -> Result<(String, String), String> {
     let (name, new) = text.split_once('=').unwrap_or((text, text));
     if name.is_empty() || new.is_empty() {
         return Err(format!("{text:?} is not NAME or NAME=NEW"));
@@ -50,13 +50,15 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     let client = connect(&args.client).await?;
     let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
     let spinner = output.spinner("restoring");
-    let progress = |parts: u64| spinner.set_message(format!("{parts} parts are there"));
+    let progress = |parts: u64| spinner.set_message(format!("{parts} parts restored"));
     let restored = client.restore(&mut backup, &names, progress).await?;
     spinner.finish_and_clear();
-    let lines = restored.iter().flat_map(|r| shard_lines(&r.namespace, &r.copied));
+    let lines = restored.iter().flat_map(|r| shard_lines(&r.namespace, &r.source));
     let text = std::iter::once("restored".to_owned()).chain(lines).collect::<Vec<_>>().join("\n");
-    let namespaces: Vec<Value> =
-        restored.iter().map(|r| restored_document(&r.namespace, &r.copied)).collect();
+    let namespaces: Vec<Value> = restored
+        .iter()
+        .map(|r| json!({ "namespace": r.namespace, "of": r.source.namespace, "shards": r.source.shards }))
+        .collect();
     let document = json!({
         "cluster": backup.cluster(),
         "created_ms": backup.created_ms(),
@@ -74,20 +76,20 @@ impl From<RestoreError> for Failure {
             }
             RestoreError::Format(error) => Self::Backup(error),
             RestoreError::Missing(_) => Self::Usage(error.to_string()),
-            RestoreError::Differs { .. } => Self::Differs(error.to_string()),
+            RestoreError::HashMismatch { .. } => Self::RestoreMismatch(error.to_string()),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::renamed;
+    use super::parse_rename;
 
     #[test]
-    fn a_namespace_keeps_its_name_or_gets_another() {
+    fn namespace_argument_may_include_a_new_name() {
         let names = |a: &str, b: &str| Ok((a.to_owned(), b.to_owned()));
-        assert_eq!(renamed("shop"), names("shop", "shop"));
-        assert_eq!(renamed("shop=new"), names("shop", "new"));
-        assert!(renamed("shop=").is_err() && renamed("=new").is_err() && renamed("").is_err());
+        assert_eq!(parse_rename("shop"), names("shop", "shop"));
+        assert_eq!(parse_rename("shop=new"), names("shop", "new"));
+        assert!(parse_rename("shop=").is_err() && parse_rename("=new").is_err() && parse_rename("").is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate role …`
+//! `quorate role`: manages roles. A role is a named list of grants, each of which gives permissions on a set of names.
 
 use crate::args::ClientArgs;
 use crate::clients::connect;
@@ -6,6 +6,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use clap::{Args, Subcommand};
 use quorate_client::{Reason, Refusal, v1};
+use quorate_types::{Permission, RoleName};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
@@ -69,46 +70,59 @@ pub(crate) async fn run(args: RoleArgs, output: Output) -> Result<(), Failure> {
         RoleCommand::Put { name, grants, client } => {
             connect(&client).await?.put_role(&name, grants.clone()).await?;
             let role = v1::UserRole { name, grants };
-            output.result(format!("role {} is there", role.name), &document(&role))
+            output.result(format!("saved role {}", role.name), &document(&role))
         }
         RoleCommand::List { client } => {
             let roles = connect(&client).await?.roles().await?;
-            let row = |role: &v1::UserRole| vec![role.name.clone(), texts(role).join(" ")];
+            let row = |role: &v1::UserRole| vec![role.name.clone(), format_grants(role).join(" ")];
             let documents: Vec<Value> = roles.iter().map(document).collect();
             output.table(&["ROLE", "GRANTS"], roles.iter().map(row).collect(), &documents)
         }
         RoleCommand::Show { name, client } => {
             let roles = connect(&client).await?.roles().await?;
-            let role = roles.into_iter().find(|role| role.name == name).ok_or_else(|| {
-                Failure::Refused(Refusal::new(Reason::RoleNotFound, format!("there is no role {name}")))
-            })?;
-            output.result(texts(&role).join("\n"), &document(&role))
+            let role =
+                roles.into_iter().chain([admin_role()]).find(|role| role.name == name).ok_or_else(|| {
+                    Failure::Refused(Refusal::new(
+                        Reason::RoleNotFound,
+                        format!("role {name} does not exist"),
+                    ))
+                })?;
+            output.result(format_grants(&role).join("\n"), &document(&role))
         }
         RoleCommand::Delete { name, client } => {
             connect(&client).await?.delete_role(&name).await?;
-            output.result(format!("role {name} is deleted"), &json!({ "role": name }))
+            output.result(format!("deleted role {name}"), &json!({ "role": name }))
         }
     }
 }
 
+/// Describes the built-in role, which permits everything. The cluster does not store or list it.
+fn admin_role() -> v1::UserRole {
+    let permissions = Permission::ALL.map(|permission| permission.as_str().to_owned()).to_vec();
+    let grant = v1::Grant { permissions, namespace: "*".to_owned(), name_filter: "#".to_owned() };
+    v1::UserRole { name: RoleName::ADMIN.to_owned(), grants: vec![grant] }
+}
+
 fn parse_grant(text: &str) -> Result<v1::Grant, String> {
-    let (permissions, place) = text.split_once('@').unwrap_or((text, ""));
-    let (namespace, names) = place.split_once(':').unwrap_or((place, ""));
+    let (permissions, scope) = text.split_once('@').unwrap_or((text, ""));
+    let (namespace, names) = scope.split_once(':').unwrap_or((scope, ""));
     let or = |text: &str, default: &str| if text.is_empty() { default.to_owned() } else { text.to_owned() };
     let permissions: Vec<String> = permissions.split(',').map(str::to_owned).collect();
     if permissions.iter().any(String::is_empty) {
-        return Err("a grant is PERMISSIONS@NAMESPACE:NAMES, as in publish,consume@shop:orders.#".to_owned());
+        return Err("expected PERMISSIONS@NAMESPACE:NAMES, such as publish,consume@shop:orders.#".to_owned());
     }
-    Ok(v1::Grant { permissions, namespace: or(namespace, "default"), names: or(names, "#") })
+    Ok(v1::Grant { permissions, namespace: or(namespace, "default"), name_filter: or(names, "#") })
 }
 
-fn texts(role: &v1::UserRole) -> Vec<String> {
-    role.grants.iter().map(|g| format!("{}@{}:{}", g.permissions.join(","), g.namespace, g.names)).collect()
+fn format_grants(role: &v1::UserRole) -> Vec<String> {
+    role.grants
+        .iter()
+        .map(|g| format!("{}@{}:{}", g.permissions.join(","), g.namespace, g.name_filter))
+        .collect()
 }
 
 fn document(role: &v1::UserRole) -> Value {
-    let grant =
-        |g: &v1::Grant| json!({ "permissions": g.permissions, "namespace": g.namespace, "names": g.names });
+    let grant = |g: &v1::Grant| json!({ "permissions": g.permissions, "namespace": g.namespace, "names": g.name_filter });
     json!({ "role": role.name, "grants": role.grants.iter().map(grant).collect::<Vec<_>>() })
 }
 
@@ -117,15 +131,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grant_is_read_and_written() {
+    fn grant_is_parsed_with_defaults_and_formatted() {
         let role = |text| v1::UserRole { name: "r".to_owned(), grants: vec![parse_grant(text).unwrap()] };
-        for (given, whole) in [
+        for (given, expected) in [
             ("consume", "consume@default:#"),
             ("publish,consume@shop:orders.#", "publish,consume@shop:orders.#"),
             ("administer@*", "administer@*:#"),
             ("publish@:a.*", "publish@default:a.*"),
         ] {
-            assert_eq!(texts(&role(given)), [whole]);
+            assert_eq!(format_grants(&role(given)), [expected]);
         }
         for bad in ["", "@shop", "publish,@shop"] {
             assert!(parse_grant(bad).is_err(), "{bad}");

@@ -1,6 +1,6 @@
-//! `quorate serve`
+//! `quorate serve`: loads the configuration and runs one node until it is stopped or fails.
 
-use crate::config::{Settings, Typed, read};
+use crate::config::{RawSettings, Settings, read};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::run::block_on;
@@ -10,7 +10,7 @@ use quorate_node::{Environment, Node};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The promise is 10 s from the signal to the exit; the rest is for the end of the process itself.
+/// A node must exit within 10 s of a signal. The remaining 500 ms are for the exit of the process itself.
 const STOP_WITHIN: Duration = Duration::from_millis(9_500);
 
 const EXAMPLES: &str = "\
@@ -18,7 +18,7 @@ Options override environment variables, which override the configuration file. -
 resulting settings as a valid configuration file.
 
 Examples:
-  quorate serve                                     one node alone, data in ./quorate-data
+  quorate serve                                     a single node, with data in ./quorate-data
   quorate serve --node 1 --data-dir /var/lib/quorate --listen-client 0.0.0.0:7411 --listen-peer 0.0.0.0:7421 \\
     --peers 1=10.0.0.1:7421,2=10.0.0.2:7421,3=10.0.0.3:7421
   QUORATE_NODE=2 quorate serve --config /etc/quorate.toml
@@ -39,35 +39,34 @@ pub(crate) struct ServeArgs {
     #[arg(long, hide = true)]
     exit_with_parent: bool,
     #[command(flatten)]
-    typed: Typed,
+    settings: RawSettings,
 }
 
 pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
-    for name in
-        crate::environment::unknown(std::env::vars_os().map(|(n, _)| n.to_string_lossy().into_owned()))
-    {
-        output
-            .note(format!("warning: {name} is set, but no setting has this name: see quorate serve --help"));
+    for name in crate::environment::unknown_variables(
+        std::env::vars_os().map(|(n, _)| n.to_string_lossy().into_owned()),
+    ) {
+        output.note(format!("warning: ignoring the unknown variable {name}; see `quorate serve --help`"));
     }
     let file = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
-    let settings = Settings::resolve(args.typed.or(file))?;
+    let settings = Settings::resolve(args.settings.or(file))?;
     if args.print_config {
         return print(&settings, output);
     }
-    // Before anything is touched.
+    // Check this before any file is created or port is opened.
     settings.node.check_exposure()?;
     crate::logging::install(&settings.log, settings.node.node.get())?;
     block_on(settings.worker_threads(), serve(settings, args.exit_with_parent))
 }
 
 async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure> {
-    let mut signals = Signals::catch()?;
+    let signals = Signals::catch()?;
     let environment = Environment::production(&settings.data_dir, &settings.node)?;
-    // Reading a long log takes a while, and nothing is promised to anybody before it is done: who is told to go meanwhile
-    // goes at once, as a process that is killed could.
+    // Reading a long log takes time. The node has confirmed nothing until that is done, so a signal can stop it
+    // immediately, just as a kill could.
     let node = tokio::select! {
         biased;
-        signal = signals.next() => {
+        signal = signals.wait() => {
             tracing::info!(cause = signal, "stopped before the data directory was open");
             return Ok(());
         }
@@ -81,17 +80,17 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
         data_dir = %settings.data_dir.display(),
         "listening"
     );
-    until_stopped(node, signals, exit_with_parent).await
+    run_until_stopped(node, signals, exit_with_parent).await
 }
 
-/// Serves until a signal, the end of the parent or a failure.
-async fn until_stopped(node: Node, mut signals: Signals, exit_with_parent: bool) -> Result<(), Failure> {
+/// Runs the node until a signal arrives, the parent process exits or the node fails.
+async fn run_until_stopped(node: Node, signals: Signals, exit_with_parent: bool) -> Result<(), Failure> {
     let mut failed = node.failed();
     let ended = tokio::select! {
         biased;
         failure = failed.wait_for(Option::is_some) => Err(failure.ok().and_then(|f| f.clone())),
-        signal = signals.next() => Ok(signal),
-        () = parent_gone(exit_with_parent) => Ok("the end of the parent"),
+        signal = signals.wait() => Ok(signal),
+        () = wait_for_parent_exit(exit_with_parent) => Ok("parent process exited"),
     };
     signals.exit_on_next();
     match ended {
@@ -101,15 +100,15 @@ async fn until_stopped(node: Node, mut signals: Signals, exit_with_parent: bool)
             tracing::info!("stopped");
             Ok(())
         }
-        // Nothing more is written: what failed must not be written over (DESIGN §2.12).
+        // Skip the graceful shutdown: after a storage failure, further writes could overwrite the affected data.
         Err(failure) => Err(failure.map_or(Failure::Interrupted, Failure::from)),
     }
 }
 
-/// Returns when standard input closes, if that is to be looked at.
-async fn parent_gone(exit_with_parent: bool) {
+/// Returns when standard input closes. Never returns if `exit_with_parent` is false.
+async fn wait_for_parent_exit(exit_with_parent: bool) {
     if exit_with_parent {
-        // Whatever comes is not for us; an error is an end as well.
+        // Discard the input. A read error also counts as the parent's exit.
         let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
     } else {
         std::future::pending().await
@@ -117,10 +116,10 @@ async fn parent_gone(exit_with_parent: bool) {
 }
 
 fn print(settings: &Settings, output: Output) -> Result<(), Failure> {
-    let typed = settings.typed();
+    let raw = settings.to_raw();
     if output.is_json() {
-        return output.document(&typed);
+        return output.document(&raw);
     }
-    let text = toml::to_string(&typed).map_err(|e| Failure::Output(std::io::Error::other(e)))?;
+    let text = toml::to_string(&raw).map_err(|e| Failure::Output(std::io::Error::other(e)))?;
     output.text(text.trim_end())
 }

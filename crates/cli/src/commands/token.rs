@@ -1,19 +1,21 @@
-//! `quorate token …`
+//! `quorate token`: creates Ed25519 signing keys, and signs and decodes JSON Web Tokens. Works without a cluster.
 
+use super::time;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::secrets;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use clap::{Args, Subcommand};
-use quorate_types::UserName;
+use quorate_node::SystemClock;
+use quorate_types::{Clock, UserName};
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Nodes accept tokens that are signed with a key from auth.jwks_file. The signer can be an identity provider,
@@ -79,16 +81,17 @@ struct Create {
 
 pub(crate) fn run(args: TokenArgs, output: Output) -> Result<(), Failure> {
     match args.command {
-        TokenCommand::Keys { key_file, jwks_file } => keys(&key_file, &jwks_file, output),
-        TokenCommand::Create(create) => output.text(token(&create)?),
+        TokenCommand::Keys { key_file, jwks_file } => create_keys(&key_file, &jwks_file, output),
+        TokenCommand::Create(create) => output.text(sign_token(&create)?),
         TokenCommand::Show { token_file } => show(&secrets::from_file(&token_file)?, output),
     }
 }
 
-fn keys(key_file: &Path, jwks_file: &Path, output: Output) -> Result<(), Failure> {
-    let random = || Failure::Usage("this machine gives no randomness".to_owned());
-    let document = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).map_err(|_| random())?;
-    let pair = Ed25519KeyPair::from_pkcs8(document.as_ref()).map_err(|_| random())?;
+fn create_keys(key_file: &Path, jwks_file: &Path, output: Output) -> Result<(), Failure> {
+    let no_randomness =
+        || Failure::Usage("cannot generate a key: no random numbers are available".to_owned());
+    let document = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).map_err(|_| no_randomness())?;
+    let pair = Ed25519KeyPair::from_pkcs8(document.as_ref()).map_err(|_| no_randomness())?;
     let pem = format!(
         "-----BEGIN PRIVATE KEY-----\n{}\n-----END PRIVATE KEY-----\n",
         STANDARD.encode(document.as_ref())
@@ -99,7 +102,11 @@ fn keys(key_file: &Path, jwks_file: &Path, output: Output) -> Result<(), Failure
     });
     write_new(key_file, &pem, 0o600)?;
     write_new(jwks_file, &format!("{:#}\n", json!({ "keys": [jwk] })), 0o644)?;
-    let text = format!("{} signs, {} is for the nodes", key_file.display(), jwks_file.display());
+    let text = format!(
+        "wrote the signing key to {}, and the public key set for the nodes to {}",
+        key_file.display(),
+        jwks_file.display()
+    );
     output.result(text, &json!({ "key_file": key_file, "jwks_file": jwks_file }))
 }
 
@@ -110,18 +117,18 @@ fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
         .map_err(|source| Failure::Directory { path: path.to_owned(), source })
 }
 
-/// The beginning of the public key: enough to tell keys of one issuer apart.
+/// Returns the key id: a prefix of the public key that is long enough to distinguish the keys of one issuer.
 fn key_id(pair: &Ed25519KeyPair) -> String {
     URL_SAFE_NO_PAD.encode(pair.public_key().as_ref().get(..9).unwrap_or_default())
 }
 
-fn token(create: &Create) -> Result<String, Failure> {
+fn sign_token(create: &Create) -> Result<String, Failure> {
     let user = UserName::parse(&create.subject).map_err(|error| Failure::Usage(error.to_string()))?;
-    let pair = signer(&create.key_file)?;
-    let now = now_s();
+    let pair = read_signing_key(&create.key_file)?;
+    let now = SystemClock.now().get() / 1_000;
     let mut claims = json!({
         "iss": create.issuer, "aud": create.audience, "sub": user.as_str(),
-        "iat": now, "exp": now + create.valid.as_secs(),
+        "iat": now, "exp": now.saturating_add(create.valid.as_secs()),
     });
     if !create.roles.is_empty()
         && let Some(claims) = claims.as_object_mut()
@@ -135,27 +142,26 @@ fn token(create: &Create) -> Result<String, Failure> {
     Ok(format!("{message}.{signature}"))
 }
 
-#[expect(clippy::disallowed_methods, reason = "a command is on no simulated clock")]
-fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
-}
-
-fn signer(path: &Path) -> Result<Ed25519KeyPair, Failure> {
+fn read_signing_key(path: &Path) -> Result<Ed25519KeyPair, Failure> {
     let pem = secrets::from_file(path)?;
     let body: String = pem.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
-    let none = || Failure::Usage(format!("{} is no private key of Ed25519 in PEM", path.display()));
-    let document = STANDARD.decode(body).map_err(|_| none())?;
-    Ed25519KeyPair::from_pkcs8_maybe_unchecked(&document).map_err(|_| none())
+    let invalid_key = || {
+        Failure::Usage(format!(
+            "{} is not an Ed25519 private key in PEM format; create one with `quorate token keys`",
+            path.display()
+        ))
+    };
+    let document = STANDARD.decode(body).map_err(|_| invalid_key())?;
+    Ed25519KeyPair::from_pkcs8_maybe_unchecked(&document).map_err(|_| invalid_key())
 }
 
 fn show(token: &str, output: Output) -> Result<(), Failure> {
     let claims = token.trim().split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
     let claims = claims.and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
-    let claims = claims.ok_or_else(|| Failure::Usage("that is no token".to_owned()))?;
-    let until = claims.get("exp").and_then(Value::as_u64).unwrap_or_default();
-    let until = UNIX_EPOCH.checked_add(Duration::from_secs(until));
-    let until =
-        until.map_or_else(String::new, |at| format!("\nuntil {}", humantime::format_rfc3339_seconds(at)));
+    let claims =
+        claims.ok_or_else(|| Failure::Usage("the file does not contain a JSON Web Token".to_owned()))?;
+    let until_ms = claims.get("exp").and_then(Value::as_u64).and_then(|seconds| seconds.checked_mul(1_000));
+    let until = until_ms.map(|ms| format!("\nvalid until {}", time::format_seconds(ms))).unwrap_or_default();
     output.result(format!("{claims:#}{until}"), &claims)
 }
 
@@ -164,15 +170,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_signed_by_the_key_and_only_its_owner_may_read_that() {
+    fn token_verifies_and_key_file_is_private() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let (key_file, jwks) = (dir.path().join("key.pem"), dir.path().join("jwks.json"));
-        keys(&key_file, &jwks, Output::new(crate::output::Format::Json)).unwrap();
+        create_keys(&key_file, &jwks, Output::new(crate::output::Format::Json)).unwrap();
         assert_eq!(key_file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert!(
-            keys(&key_file, &jwks, Output::new(crate::output::Format::Json)).is_err(),
-            "nothing is overwritten"
+            create_keys(&key_file, &jwks, Output::new(crate::output::Format::Json)).is_err(),
+            "existing files must not be overwritten"
         );
         let create = Create {
             key_file: key_file.clone(),
@@ -182,9 +188,9 @@ mod tests {
             roles: vec!["clerk".to_owned()],
             valid: Duration::from_secs(60),
         };
-        let token = token(&create).unwrap();
+        let token = sign_token(&create).unwrap();
         let (message, signature) = token.rsplit_once('.').unwrap();
-        let public = signer(&key_file).unwrap().public_key().as_ref().to_vec();
+        let public = read_signing_key(&key_file).unwrap().public_key().as_ref().to_vec();
         let key = ring::signature::UnparsedPublicKey::new(&ring::signature::ED25519, public);
         key.verify(message.as_bytes(), &URL_SAFE_NO_PAD.decode(signature).unwrap()).unwrap();
     }

@@ -1,13 +1,13 @@
-//! `quorate topic …`
+//! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
 use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, suggest_yes};
-use super::look::{self, TraceArgs};
+use super::inspect::{self, TraceArgs};
 use super::subscription::backlog;
-use super::subscription::binding::{EVERYTHING, binding_text, bindings_document};
+use super::subscription::binding::{MATCH_ALL, binding_text, bindings_document};
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, counted};
 use clap::{Args, Subcommand};
 use quorate_client::{Client, TopicSettings, v1};
 use serde_json::{Value, json};
@@ -123,7 +123,7 @@ struct Settings {
     /// Retain settled messages up to this size, such as 10GB, or `none`.
     ///
     /// A message is deleted when it exceeds either retention limit. Without any limit, settled messages are not retained.
-    #[arg(long, value_name = "SIZE", value_parser = or_none(backlog::size))]
+    #[arg(long, value_name = "SIZE", value_parser = or_none(backlog::parse_size))]
     retention_bytes: Option<OrNone<u64>>,
     /// Expire messages that wait longer than this, or `none`.
     #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
@@ -173,17 +173,17 @@ struct TopicBinding {
     /// Topic that receives the messages.
     to: String,
     /// Subject filter.
-    #[arg(default_value = EVERYTHING)]
+    #[arg(default_value = MATCH_ALL)]
     filter: String,
 }
 
 impl TopicBinding {
     fn document(&self) -> Value {
-        onward_document(&self.from, &self.to, &self.filter)
+        forwarding_document(&self.from, &self.to, &self.filter)
     }
 }
 
-fn onward_document(from: &str, to: &str, filter: &str) -> Value {
+fn forwarding_document(from: &str, to: &str, filter: &str) -> Value {
     json!({ "from": from, "to": to, "filter": filter })
 }
 
@@ -205,16 +205,16 @@ pub(crate) async fn run(args: TopicArgs, output: Output) -> Result<(), Failure> 
                 connect(&client).await?.configure_topic(&topic, &settings, confirmation.mode()).await;
             confirmation.report(("topic", &topic), deleted.map_err(suggest_yes)?, output)
         }
-        TopicCommand::Trace(args) => look::trace(args, output).await,
+        TopicCommand::Trace(args) => inspect::trace(args, output).await,
         TopicCommand::Bind { binding, client } => {
             let TopicBinding { from, to, filter } = &binding;
             connect(&client).await?.bind_topic(from, to, filter).await?;
-            output.result(format!("{from} {filter} -> topic {to}"), &binding.document())
+            output.result(format!("added binding {from} {filter} -> topic {to}"), &binding.document())
         }
         TopicCommand::Unbind { binding, client } => {
             let TopicBinding { from, to, filter } = &binding;
             connect(&client).await?.unbind_topic(from, to, filter).await?;
-            output.result(format!("{from} {filter} no longer goes to topic {to}"), &binding.document())
+            output.result(format!("removed binding {from} {filter} -> topic {to}"), &binding.document())
         }
         TopicCommand::Delete { topic, yes, client } => {
             let client = connect(&client).await?;
@@ -222,30 +222,31 @@ pub(crate) async fn run(args: TopicArgs, output: Output) -> Result<(), Failure> 
                 check_dead_letters(&client, &topic).await?;
             }
             client.delete_topic(&topic).await?;
-            output.result(format!("topic {topic} is deleted"), &json!({ "topic": topic }))
+            output.result(format!("deleted topic {topic}"), &json!({ "topic": topic }))
         }
         TopicCommand::Cancel { topic, offset, client } => {
             let subscriptions = connect(&client).await?.cancel_scheduled(&topic, offset).await?;
-            let text = format!("message {offset} of {topic} is cancelled in {subscriptions} subscriptions");
+            let text =
+                format!("cancelled message {topic}@{offset} in {}", counted(subscriptions, "subscription"));
             output.result(text, &json!({ "topic": topic, "offset": offset, "subscriptions": subscriptions }))
         }
     }
 }
 
-/// Refuses to delete a topic of which subscriptions keep dead letters.
+/// Refuses to delete a topic if subscriptions hold dead letters from it.
 async fn check_dead_letters(client: &Client, topic: &str) -> Result<(), Failure> {
     let dead = client.describe_topic(topic).await?.topic.map_or(0, |topic| topic.dead_letters);
     if dead == 0 {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "subscriptions keep {dead} dead letters of topic {topic}, which would be deleted with it: add --yes to delete them, or deliver them again with `quorate redrive`"
+        "subscriptions hold {dead} dead letters from topic {topic}, which would be deleted with it: add --yes to delete them, or deliver them again with `quorate redrive`"
     )))
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), Failure> {
     let topics = client.topics().await?;
-    let header = ["TOPIC", "PUBLISHED", "KEPT", "BYTES", "UNROUTED", "RETENTION", "GROUP"];
+    let header = ["TOPIC", "PUBLISHED", "RETAINED", "BYTES", "UNROUTED", "RETENTION", "GROUP"];
     output.table(&header, topics.iter().map(row).collect(), &topics.iter().map(document).collect::<Vec<_>>())
 }
 
@@ -254,7 +255,7 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     let topic = described.topic.unwrap_or_default();
     let bindings = &described.bindings;
     let mut text = format!(
-        "topic        {}\npublished    {}\nkept         {} messages, {} bytes, from offset {}\nunrouted     {}\nretention    {}\ntime to live {}\ngroup        {}",
+        "topic        {}\npublished    {}\nretained     {} messages, {} bytes, from offset {}\nunrouted     {}\nretention    {}\ntime to live {}\ngroup        {}",
         topic.name,
         topic.next_offset,
         topic.messages,
@@ -268,29 +269,30 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     for binding in bindings {
         text += &format!("\nbinding      {} -> {}", binding_text(binding), binding.subscription);
     }
-    for binding in &described.onward {
+    for binding in &described.topic_bindings {
         text += &format!("\nbinding      {} -> topic {}", binding.filter, binding.to);
     }
     if topic.config.as_ref().is_some_and(|config| config.compacted) {
-        text += &format!("\ncompacted    {} keys, about {} bytes", topic.keys, topic.needed_bytes);
+        text += &format!("\ncompacted    {} keys, about {} bytes", topic.keys, topic.live_bytes);
     }
     if let Some(window) = topic.config.as_ref().and_then(|config| config.message_id_window_ms) {
         let window = humantime::format_duration(Duration::from_millis(window));
         text += &format!("\nmessage ids  {} within {window}", topic.message_ids);
     }
     if let Some(to) = alternate(&topic) {
-        text += &format!("\nelse         -> topic {to}");
+        text += &format!("\nunmatched    -> topic {to}");
     }
     for part in &topic.shards {
         text += &format!(
-            "\nshard {:<7}published {}, kept {} messages, {} bytes, from offset {}, group {}",
+            "\nshard {:<7}published {}, retained {} messages, {} bytes, from offset {}, group {}",
             part.shard, part.next_offset, part.messages, part.bytes, part.first_offset, part.group
         );
     }
     let mut document = document(&topic);
     document["bindings"] = bindings_document(bindings);
-    let onward = described.onward.iter().map(|b| onward_document(&b.from, &b.to, &b.filter));
-    document["onward"] = onward.collect();
+    let topic_bindings =
+        described.topic_bindings.iter().map(|b| forwarding_document(&b.from, &b.to, &b.filter));
+    document["topic_bindings"] = topic_bindings.collect();
     output.result(text, &document)
 }
 
@@ -306,7 +308,7 @@ fn row(topic: &v1::Topic) -> Vec<String> {
     ]
 }
 
-/// Of a spread topic all of them.
+/// Formats the topic's Raft group, or all of its groups if the topic is spread over several shards.
 fn groups(topic: &v1::Topic) -> String {
     if topic.shards.is_empty() {
         return topic.group.to_string();
@@ -318,6 +320,7 @@ fn alternate(topic: &v1::Topic) -> Option<&str> {
     topic.config.as_ref().map(|config| config.alternate_topic.as_str()).filter(|to| !to.is_empty())
 }
 
+/// Formats a topic for `--output json`.
 fn document(topic: &v1::Topic) -> Value {
     let config = topic.config.clone().unwrap_or_default();
     json!({
@@ -334,7 +337,7 @@ fn document(topic: &v1::Topic) -> Value {
         "message_ids": topic.message_ids,
         "compacted": config.compacted,
         "keys": topic.keys,
-        "needed_bytes": topic.needed_bytes,
+        "needed_bytes": topic.live_bytes,
         "alternate_topic": alternate(topic),
         "spread_by_key": config.spread_by_key,
         "group": topic.group,

@@ -1,7 +1,7 @@
-//! `quorate user …`
+//! `quorate user`: manages users, their passwords and their roles.
 
 use crate::args::ClientArgs;
-use crate::clients::{connect, unconnected};
+use crate::clients::{connect, lazy_client};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::secrets;
@@ -103,16 +103,16 @@ enum UserCommand {
 pub(crate) async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
     match args.command {
         UserCommand::Add { name, roles, password, client } => {
-            let client = unconnected(&client)?;
+            let client = lazy_client(&client)?;
             let password = password.read(&name, &client)?;
             client.create_user(&name, password.as_deref(), &roles).await?;
-            output.result(format!("user {name} is created"), &json!({ "user": name, "roles": roles }))
+            output.result(format!("created user {name}"), &json!({ "user": name, "roles": roles }))
         }
         UserCommand::Password { name, password, client } => {
-            let client = unconnected(&client)?;
+            let client = lazy_client(&client)?;
             let password = password.read(&name, &client)?;
             client.change_password(&name, password.as_deref()).await?;
-            output.result(format!("the password of user {name} is changed"), &json!({ "user": name }))
+            output.result(format!("changed the password of user {name}"), &json!({ "user": name }))
         }
         UserCommand::Roles { name, roles, client } => {
             connect(&client).await?.set_roles(&name, &roles).await?;
@@ -130,7 +130,7 @@ pub(crate) async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
         }
         UserCommand::Delete { name, client } => {
             connect(&client).await?.delete_user(&name).await?;
-            output.result(format!("user {name} is deleted"), &json!({ "user": name }))
+            output.result(format!("deleted user {name}"), &json!({ "user": name }))
         }
         UserCommand::Whoami { client } => {
             let v1::WhoAmIResponse { user, roles } = connect(&client).await?.who_am_i().await?;

@@ -1,47 +1,47 @@
-//! The TOML file.
+//! Reads a node's TOML configuration file, and defines the errors of the configuration.
 
-use super::typed::Typed;
+use super::raw::RawSettings;
 use quorate_node::ConfigError;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// Why there is no configuration.
+/// Why the configuration cannot be loaded.
 #[derive(Debug, Error)]
 pub(crate) enum ConfigFailure {
     #[error("cannot read the configuration file {path}: {source}", path = path.display())]
     Unreadable { path: PathBuf, source: std::io::Error },
-    /// The message of the parser names line, column, what is wrong and what would be right.
-    #[error("the configuration file {path} is not right:\n{message}", path = path.display())]
+    /// `message` comes from the parser. It has the line, the column, the problem and the expected values.
+    #[error("the configuration file {path} is invalid:\n{message}", path = path.display())]
     Syntax { path: PathBuf, message: String },
     #[error("two peers have the id {node}: {first} and {second}")]
-    PeerTwice { node: u64, first: String, second: String },
-    #[error("the pod {pod:?} is none of a StatefulSet: it has no name and ordinal, as in quorate-0")]
-    NotAPod { pod: String },
-    #[error("the pod {pod} is node {of_pod}, but the node's id is given as {node}: give one of them")]
-    PodAndNode { pod: String, of_pod: u64, node: u64 },
-    #[error("{what} is {value}, more than this machine can address")]
+    DuplicatePeer { node: u64, first: String, second: String },
+    #[error("{pod:?} is not the name of a StatefulSet pod: expected NAME-ORDINAL, such as quorate-0")]
+    InvalidPodName { pod: String },
+    #[error("pod {pod} is node {of_pod}, but the node id is set to {node}: set only one of --pod and --node")]
+    PodNodeMismatch { pod: String, of_pod: u64, node: u64 },
+    #[error("{what} is {value}, which is more than this machine can address")]
     TooLarge { what: &'static str, value: u64 },
     #[error(transparent)]
     Invalid(#[from] ConfigError),
 }
 
 impl ConfigFailure {
-    /// Stable, for scripts.
+    /// Returns the error code. Codes are stable, so that scripts can match them.
     pub(crate) fn code(&self) -> &'static str {
         match self {
             Self::Unreadable { .. } => "CONFIG_UNREADABLE",
             Self::Syntax { .. }
-            | Self::PeerTwice { .. }
-            | Self::NotAPod { .. }
-            | Self::PodAndNode { .. }
+            | Self::DuplicatePeer { .. }
+            | Self::InvalidPodName { .. }
+            | Self::PodNodeMismatch { .. }
             | Self::TooLarge { .. }
             | Self::Invalid(_) => "CONFIG_INVALID",
         }
     }
 }
 
-/// Reads the file; a key that is not a setting is an error.
-pub(crate) fn read(path: &Path) -> Result<Typed, ConfigFailure> {
+/// Reads a configuration file. An unknown key is an error.
+pub(crate) fn read(path: &Path) -> Result<RawSettings, ConfigFailure> {
     let text = std::fs::read_to_string(path)
         .map_err(|source| ConfigFailure::Unreadable { path: path.to_owned(), source })?;
     toml::from_str(&text).map_err(|error| ConfigFailure::Syntax {
@@ -54,7 +54,7 @@ pub(crate) fn read(path: &Path) -> Result<Typed, ConfigFailure> {
 mod tests {
     use super::*;
 
-    fn read_text(text: &str) -> Result<Typed, ConfigFailure> {
+    fn read_text(text: &str) -> Result<RawSettings, ConfigFailure> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("quorate.toml");
         std::fs::write(&path, text).unwrap();
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn file_sets_what_it_names() {
+    fn file_sets_only_the_listed_settings() {
         let text =
             "node = 3\npeers = [\"1=a:1\", \"3=c:1\"]\n[listen]\nhttp = \"off\"\n[log]\nformat = \"json\"\n";
         let typed = read_text(text).unwrap();
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn typo_is_named_with_its_line_and_what_would_be_right() {
+    fn typo_is_reported_with_line_and_valid_keys() {
         let failure = read_text("node = 1\n[listen]\nclinet = \"a:1\"\n").unwrap_err();
         assert_eq!(failure.code(), "CONFIG_INVALID");
         let message = failure.to_string();

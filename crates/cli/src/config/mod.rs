@@ -1,10 +1,13 @@
-//! The configuration of a node: what was typed (flags, then `QUORATE_*` environment, then the TOML file) becomes one
-//! validated [`Settings`]. Defaults are those of [`quorate_node::Config`] and of [`Settings`], declared nowhere else.
+//! The configuration of a node.
+//!
+//! Flags override `QUORATE_*` environment variables, which override the TOML file. Each source yields [`RawSettings`],
+//! in which every value is optional. The merged values are validated and become [`Settings`]. Defaults are declared
+//! only in [`quorate_node::Config`] and [`Settings`].
 
 mod file;
+mod raw;
 mod settings;
-mod typed;
 
 pub(crate) use file::{ConfigFailure, read};
+pub(crate) use raw::RawSettings;
 pub(crate) use settings::{LogFormat, LogSettings, Settings};
-pub(crate) use typed::Typed;

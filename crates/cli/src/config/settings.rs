@@ -1,7 +1,7 @@
-//! What was typed, as one validated value; and that value as it could have been typed.
+//! Converts the raw settings of `quorate serve` into validated [`Settings`], and back for `--print-config`.
 
 use super::file::ConfigFailure;
-use super::typed::{Advertise, Auth, Consensus, Limits, Listen, Log, Peer, Storage, Tls, Trace, Typed};
+use super::raw::{Advertise, Auth, Consensus, Limits, Listen, Log, Peer, RawSettings, Storage, Tls, Trace};
 use clap::ValueEnum;
 use quorate_node::{AuthConfig, Config, TlsConfig};
 use quorate_types::NodeId;
@@ -11,30 +11,30 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Typed instead of an address: not served.
+/// The value that disables an optional address.
 const OFF: &str = "off";
 
-/// Everything that `serve` needs.
+/// The validated settings of `quorate serve`.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// For the node.
+    /// The configuration of the node.
     pub(crate) node: Config,
-    /// Where its data is.
+    /// The node's data directory.
     pub(crate) data_dir: PathBuf,
-    /// 0: as many as there are cores.
+    /// Number of worker threads; 0 means one per core.
     worker_threads: u16,
-    /// For this process.
+    /// The logging settings of the process.
     pub(crate) log: LogSettings,
 }
 
-/// What is logged, and how.
+/// The filter and format of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogSettings {
     pub(crate) filter: String,
     pub(crate) format: LogFormat,
 }
 
-/// How events are written.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogFormat {
@@ -50,19 +50,20 @@ impl Default for Settings {
             node: Config::default(),
             data_dir: PathBuf::from("quorate-data"),
             worker_threads: 0,
-            // openraft warns of every message that a dead peer does not get; who is dead is said once elsewhere.
+            // openraft warns about every message that it cannot send to a dead peer. The node itself logs a dead peer
+            // once.
             log: LogSettings { filter: "info,openraft=error,h2=warn".to_owned(), format: LogFormat::Text },
         }
     }
 }
 
 impl Settings {
-    /// What was typed over the defaults.
+    /// Applies the raw settings to the defaults and validates the result.
     ///
-    /// Fails with the setting that cannot work, and what would be right.
-    pub(crate) fn resolve(typed: Typed) -> Result<Self, ConfigFailure> {
+    /// The error names the invalid setting and the values that it accepts.
+    pub(crate) fn resolve(raw: RawSettings) -> Result<Self, ConfigFailure> {
         let mut settings = Self::default();
-        let Typed {
+        let RawSettings {
             node,
             pod,
             data_dir,
@@ -81,9 +82,9 @@ impl Settings {
             storage,
             log,
             trace,
-        } = typed;
+        } = raw;
         let config = &mut settings.node;
-        set(&mut config.node, own_id(node, pod)?.map(NodeId::new));
+        set(&mut config.node, resolve_node_id(node, pod)?.map(NodeId::new));
         set(&mut settings.data_dir, data_dir);
         set(&mut settings.worker_threads, worker_threads);
         set(&mut config.peers, peers.map(peer_map).transpose()?);
@@ -96,8 +97,8 @@ impl Settings {
         set(&mut config.advertise.client, advertise.client.map(Some));
         set(&mut config.advertise.peer, advertise.peer.map(Some));
         set(&mut config.insecure, insecure);
-        config.tls = of_tls(tls);
-        config.auth = of_auth(auth);
+        config.tls = tls_config(tls);
+        config.auth = auth_config(auth);
         set(&mut config.session_timeout, limits.session_timeout_ms.map(Duration::from_millis));
         set(&mut config.operation_timeout, limits.operation_timeout_ms.map(Duration::from_millis));
         set(&mut config.connection_bytes_max, size("connection_bytes_max", limits.connection_bytes_max)?);
@@ -113,9 +114,9 @@ impl Settings {
         set(&mut raft.election_timeout_max, consensus.election_timeout_max_ms.map(Duration::from_millis));
         set(&mut raft.checkpoint_interval, consensus.checkpoint_interval_ms.map(Duration::from_millis));
         set(&mut raft.snapshot_bytes, consensus.snapshot_bytes);
-        set(&mut raft.gather_entries_min, consensus.gather_entries_min);
+        set(&mut raft.merge_entries_min, consensus.merge_entries_min);
         set(&mut config.storage.segment_bytes, storage.segment_bytes);
-        set(&mut config.storage.window_bytes, storage.window_bytes);
+        set(&mut config.storage.cache_bytes, storage.window_bytes);
         set(&mut config.trace.collector, trace.collector.map(|to| (to != OFF).then_some(to)));
         set(&mut config.trace.per_million, trace.per_million);
         set(&mut settings.log.filter, log.filter);
@@ -124,18 +125,18 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Threads for the work of the node; `None`: as many as there are cores.
+    /// Returns the number of worker threads, or `None` for one per core.
     pub(crate) fn worker_threads(&self) -> Option<NonZeroUsize> {
         NonZeroUsize::new(self.worker_threads.into())
     }
 
-    /// Every setting with its value, as it could be typed.
-    pub(crate) fn typed(&self) -> Typed {
+    /// Returns the effective value of every setting, in the form of a configuration file.
+    pub(crate) fn to_raw(&self) -> RawSettings {
         let config = &self.node;
         let peer = |(node, address): (&NodeId, &String)| Peer { node: node.get(), address: address.clone() };
-        Typed {
+        RawSettings {
             node: Some(config.node.get()),
-            // What it said is in the id.
+            // The pod name is already resolved into the node id.
             pod: None,
             data_dir: Some(self.data_dir.clone()),
             peers: Some(config.peers.iter().map(peer).collect()),
@@ -153,8 +154,8 @@ impl Settings {
                 client: config.advertise.client.clone(),
                 peer: config.advertise.peer.clone(),
             },
-            tls: typed_tls(&config.tls),
-            auth: typed_auth(&config.auth),
+            tls: raw_tls(&config.tls),
+            auth: raw_auth(&config.auth),
             limits: Limits {
                 session_timeout_ms: Some(ms(config.session_timeout)),
                 operation_timeout_ms: Some(ms(config.operation_timeout)),
@@ -172,11 +173,11 @@ impl Settings {
                 election_timeout_max_ms: Some(ms(config.consensus.election_timeout_max)),
                 checkpoint_interval_ms: Some(ms(config.consensus.checkpoint_interval)),
                 snapshot_bytes: Some(config.consensus.snapshot_bytes),
-                gather_entries_min: Some(config.consensus.gather_entries_min),
+                merge_entries_min: Some(config.consensus.merge_entries_min),
             },
             storage: Storage {
                 segment_bytes: Some(config.storage.segment_bytes),
-                window_bytes: Some(config.storage.window_bytes),
+                window_bytes: Some(config.storage.cache_bytes),
             },
             trace: Trace {
                 collector: Some(config.trace.collector.clone().unwrap_or_else(|| OFF.to_owned())),
@@ -187,51 +188,53 @@ impl Settings {
     }
 }
 
-fn of_tls(typed: Tls) -> TlsConfig {
-    let Tls { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names } = typed;
+fn tls_config(raw: Tls) -> TlsConfig {
+    let Tls { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names } = raw;
     let peer_names = peer_names.unwrap_or_default();
     TlsConfig { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names }
 }
 
-fn of_auth(typed: Auth) -> AuthConfig {
-    let Auth { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file } = typed;
+fn auth_config(raw: Auth) -> AuthConfig {
+    let Auth { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file } = raw;
     let enabled = enabled.unwrap_or_default();
     AuthConfig { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file }
 }
 
-fn typed_auth(config: &AuthConfig) -> Auth {
+fn raw_auth(config: &AuthConfig) -> Auth {
     let AuthConfig { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file } = config.clone();
     Auth { enabled: Some(enabled), jwks_file, jwt_issuer, jwt_audience, admin_password_file }
 }
 
-fn typed_tls(config: &TlsConfig) -> Tls {
+fn raw_tls(config: &TlsConfig) -> Tls {
     let TlsConfig { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names } =
         config.clone();
     Tls { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names: Some(peer_names) }
 }
 
-fn set<T>(setting: &mut T, typed: Option<T>) {
-    if let Some(value) = typed {
+fn set<T>(setting: &mut T, raw: Option<T>) {
+    if let Some(value) = raw {
         *setting = value;
     }
 }
 
-fn size(what: &'static str, typed: Option<u64>) -> Result<Option<usize>, ConfigFailure> {
-    typed.map(|value| usize::try_from(value).map_err(|_| ConfigFailure::TooLarge { what, value })).transpose()
+fn size(what: &'static str, raw: Option<u64>) -> Result<Option<usize>, ConfigFailure> {
+    raw.map(|value| usize::try_from(value).map_err(|_| ConfigFailure::TooLarge { what, value })).transpose()
 }
 
 fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// This node's id, as it was given or by the name of its pod.
-fn own_id(node: Option<u64>, pod: Option<String>) -> Result<Option<u64>, ConfigFailure> {
+/// Returns the node id from `--node`, or derives it from the pod name.
+fn resolve_node_id(node: Option<u64>, pod: Option<String>) -> Result<Option<u64>, ConfigFailure> {
     let Some(pod) = pod else { return Ok(node) };
     let ordinal = pod.rsplit_once('-').filter(|(name, _)| !name.is_empty()).map(|(_, ordinal)| ordinal);
     let of_pod = ordinal.and_then(|o| o.parse::<u64>().ok()).and_then(|o| o.checked_add(1));
     match (of_pod, node) {
-        (None, _) => Err(ConfigFailure::NotAPod { pod }),
-        (Some(of_pod), Some(node)) if node != of_pod => Err(ConfigFailure::PodAndNode { pod, of_pod, node }),
+        (None, _) => Err(ConfigFailure::InvalidPodName { pod }),
+        (Some(of_pod), Some(node)) if node != of_pod => {
+            Err(ConfigFailure::PodNodeMismatch { pod, of_pod, node })
+        }
         (Some(of_pod), _) => Ok(Some(of_pod)),
     }
 }
@@ -240,7 +243,7 @@ fn peer_map(peers: Vec<Peer>) -> Result<BTreeMap<NodeId, String>, ConfigFailure>
     let mut map = BTreeMap::new();
     for Peer { node, address } in peers {
         if let Some(first) = map.insert(NodeId::new(node), address.clone()) {
-            return Err(ConfigFailure::PeerTwice { node, first, second: address });
+            return Err(ConfigFailure::DuplicatePeer { node, first, second: address });
         }
     }
     Ok(map)
@@ -251,14 +254,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_typed_gives_the_defaults() {
-        let settings = Settings::resolve(Typed::default()).unwrap();
-        assert_eq!(settings.typed(), Settings::default().typed());
+    fn empty_settings_resolve_to_the_defaults() {
+        let settings = Settings::resolve(RawSettings::default()).unwrap();
+        assert_eq!(settings.to_raw(), Settings::default().to_raw());
     }
 
     #[test]
-    fn printed_settings_read_back_as_the_same() {
-        let mut typed = Settings::default().typed();
+    fn printed_settings_round_trip() {
+        let mut typed = Settings::default().to_raw();
         typed.node = Some(2);
         typed.peers = Some(vec!["1=a:1".parse().unwrap(), "2=b:1".parse().unwrap()]);
         typed.listen.http = Some(OFF.to_owned());
@@ -269,13 +272,13 @@ mod tests {
         assert_eq!(settings.node.listen.http, None);
         assert_eq!(settings.node.session_timeout, Duration::from_secs(2));
         assert_eq!(settings.worker_threads().map(NonZeroUsize::get), Some(3));
-        let printed = toml::to_string(&settings.typed()).unwrap();
-        assert_eq!(toml::from_str::<Typed>(&printed).unwrap(), typed);
+        let printed = toml::to_string(&settings.to_raw()).unwrap();
+        assert_eq!(toml::from_str::<RawSettings>(&printed).unwrap(), typed);
     }
 
     #[test]
     fn every_setting_is_printed() {
-        let printed = toml::to_string(&Settings::default().typed()).unwrap();
+        let printed = toml::to_string(&Settings::default().to_raw()).unwrap();
         for setting in ["data_dir", "session_timeout_ms", "window_bytes", "election_timeout_max_ms", "filter"]
         {
             assert!(printed.contains(&format!("{setting} = ")), "{setting} is not in:\n{printed}");
@@ -283,14 +286,14 @@ mod tests {
     }
 
     #[test]
-    fn pod_of_a_stateful_set_is_a_node() {
+    fn node_id_is_derived_from_pod_name() {
         let of = |pod: &str, node| {
-            let typed = Typed { pod: Some(pod.to_owned()), node, ..Typed::default() };
+            let typed = RawSettings { pod: Some(pod.to_owned()), node, ..RawSettings::default() };
             Settings::resolve(typed).map(|s| s.node.node.get())
         };
         assert_eq!(of("quorate-0", None).unwrap(), 1);
         assert_eq!(of("team-a-quorate-12", None).unwrap(), 13);
-        assert_eq!(of("quorate-1", Some(2)).unwrap(), 2, "both may be said when they say the same");
+        assert_eq!(of("quorate-1", Some(2)).unwrap(), 2, "pod and node may both be set if they agree");
         assert!(of("quorate-1", Some(1)).unwrap_err().to_string().contains("is node 2"));
         for bad in ["", "quorate", "quorate-", "-1", "quorate-x", "quorate-18446744073709551615"] {
             assert_eq!(of(bad, None).unwrap_err().code(), "CONFIG_INVALID", "{bad}");
@@ -298,13 +301,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_refused_with_the_setting() {
-        let twice = Typed {
+    fn invalid_peers_are_rejected() {
+        let twice = RawSettings {
             peers: Some(vec!["1=a:1".parse().unwrap(), "1=b:1".parse().unwrap()]),
-            ..Typed::default()
+            ..RawSettings::default()
         };
         assert!(Settings::resolve(twice).unwrap_err().to_string().contains("a:1 and b:1"));
-        let stranger = Typed { peers: Some(vec!["2=b:1".parse().unwrap()]), ..Typed::default() };
-        assert_eq!(Settings::resolve(stranger).unwrap_err().code(), "CONFIG_INVALID");
+        let not_a_peer =
+            RawSettings { peers: Some(vec!["2=b:1".parse().unwrap()]), ..RawSettings::default() };
+        assert_eq!(Settings::resolve(not_a_peer).unwrap_err().code(), "CONFIG_INVALID");
     }
 }

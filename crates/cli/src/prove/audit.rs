@@ -1,5 +1,5 @@
-//! What the cluster holds in the end: the topic message by message through every node, the counters of the subscriptions,
-//! and the state of the replicas.
+//! Checks the final state of the cluster: the topic's messages as read through every node, the counters of the
+//! subscriptions, and the state hashes of the replicas.
 
 use super::verdict::Violations;
 use crate::failure::Failure;
@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Replicas that are at different entries are looked at again, so often…
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Time between two checks of a subscription or of the replicas.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// …and so long.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long to wait until all replicas have applied the same entries.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Reads a whole topic through each of the clients.
+/// Reads the whole topic through each client, and passes each payload with its shard and offset to `record`.
 pub(super) async fn read_back(
     clients: &[Client],
     topic: &str,
-    mut note: impl FnMut(&[u8], (u32, u64)),
+    mut record: impl FnMut(&[u8], (u32, u64)),
     mut progress: impl FnMut(u64),
 ) -> Result<(), Failure> {
     let mut count = 0;
@@ -27,7 +27,7 @@ pub(super) async fn read_back(
         let mut reader = client.read(topic, all);
         while let Some(stored) = reader.next().await {
             let stored = stored?;
-            note(&stored.message.payload, (stored.shard, stored.offset));
+            record(&stored.message.payload, (stored.shard, stored.offset));
             count += 1;
             progress(count);
         }
@@ -35,68 +35,72 @@ pub(super) async fn read_back(
     Ok(())
 }
 
-/// Waits until everything that was routed to a subscription is settled, or nothing of it is any more.
-pub(super) async fn settled(client: &Client, subscription: &str, patience: Duration) -> Result<(), Failure> {
+/// Waits until the subscription has no unsettled messages, or until their number has not changed for `stall_timeout`.
+pub(super) async fn wait_until_settled(
+    client: &Client,
+    subscription: &str,
+    stall_timeout: Duration,
+) -> Result<(), Failure> {
     let mut last = (u64::MAX, Instant::now());
     loop {
         let described = client.describe_subscription(subscription).await?;
-        let ledger = described.subscription.and_then(|s| s.ledger).unwrap_or_default();
-        let left = ledger.ready + ledger.leased + ledger.delayed;
-        if left == 0 {
+        let counters = described.subscription.and_then(|s| s.counters).unwrap_or_default();
+        let unsettled = counters.ready + counters.leased + counters.delayed;
+        if unsettled == 0 {
             return Ok(());
         }
-        if left != last.0 {
-            last = (left, Instant::now());
-        } else if last.1.elapsed() >= patience {
-            // What is missing is counted as lost.
+        if unsettled != last.0 {
+            last = (unsettled, Instant::now());
+        } else if last.1.elapsed() >= stall_timeout {
+            // The checker counts the missing messages as lost.
             return Ok(());
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Compares counters and replicas; adds to the violations.
-pub(super) async fn compare(
+/// Checks the subscriptions' counters and the replicas' state hashes, and adds any mismatch to `violations`.
+pub(super) async fn check_consistency(
     client: &Client,
     subscriptions: &[String],
     violations: &mut Violations,
 ) -> Result<(), Failure> {
     for subscription in subscriptions {
         let described = client.describe_subscription(subscription).await?;
-        let ledger = described.subscription.and_then(|s| s.ledger).unwrap_or_default();
-        if !adds_up(&ledger) {
+        let counters = described.subscription.and_then(|s| s.counters).unwrap_or_default();
+        if !adds_up(&counters) {
             violations.not_conserved += 1;
         }
     }
     let since = Instant::now();
     loop {
         let (differ, comparable) = compare_replicas(&client.status().await?.groups);
-        if differ > 0 || comparable || since.elapsed() >= PATIENCE {
+        if differ > 0 || comparable || since.elapsed() >= CONVERGENCE_TIMEOUT {
             violations.replicas_differ += differ;
             return Ok(());
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// routed = ready + leased + delayed + dead + acked + expired + dead-lettered + dropped + purged.
-fn adds_up(ledger: &v1::Ledger) -> bool {
+/// Returns true if routed = ready + leased + delayed + dead + acked + expired + dead-lettered + dropped + purged.
+fn adds_up(counters: &v1::SubscriptionCounters) -> bool {
     let parts = [
-        ledger.ready,
-        ledger.leased,
-        ledger.delayed,
-        ledger.dead,
-        ledger.acked,
-        ledger.expired,
-        ledger.dead_lettered,
-        ledger.dropped,
-        ledger.purged,
+        counters.ready,
+        counters.leased,
+        counters.delayed,
+        counters.dead,
+        counters.acked,
+        counters.expired,
+        counters.dead_lettered,
+        counters.dropped,
+        counters.purged,
     ];
-    parts.iter().sum::<u64>() == ledger.routed
+    parts.iter().sum::<u64>() == counters.routed
 }
 
-/// How many groups have replicas with different states after the same entry; and whether all replicas of all groups
-/// could be compared.
+/// Returns the number of groups in which replicas have different states at the same log index, and whether all replicas
+/// of all groups could be compared.
 fn compare_replicas(groups: &[v1::Group]) -> (u64, bool) {
     let mut differ = 0;
     let mut comparable = true;
@@ -129,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_compared_where_they_applied_equally_much() {
+    fn replicas_are_compared_at_the_same_applied_index() {
         assert_eq!(compare_replicas(&[group(&[(5, 1), (5, 1), (5, 1)])]), (0, true));
         assert_eq!(compare_replicas(&[group(&[(5, 1), (4, 2), (5, 1)])]), (0, false));
         assert_eq!(compare_replicas(&[group(&[(5, 1), (5, 2), (4, 1)])]), (1, false));
@@ -140,8 +144,9 @@ mod tests {
 
     #[test]
     fn counters_must_add_up() {
-        let ledger = v1::Ledger { routed: 10, ready: 2, leased: 3, acked: 5, ..Default::default() };
-        assert!(adds_up(&ledger));
-        assert!(!adds_up(&v1::Ledger { acked: 6, ..ledger }));
+        let counters =
+            v1::SubscriptionCounters { routed: 10, ready: 2, leased: 3, acked: 5, ..Default::default() };
+        assert!(adds_up(&counters));
+        assert!(!adds_up(&v1::SubscriptionCounters { acked: 6, ..counters }));
     }
 }

@@ -1,80 +1,73 @@
-//! Consumers: they ack what they get, nack a little of it, and note everything.
+//! The consumers of a trial. They ack most messages, nack a few, and record every delivery and ack in the history.
 
-use super::exclusive::Exclusive;
+use super::checker::ObservedDelivery;
+use super::exclusive::ExclusivityCheck;
 use super::history::History;
-use super::ledger::Seen;
-use super::payload::{Key, Noise};
-use quorate_client::{Client, Consumer, ConsumerOptions, Delivery, Settling};
+use super::payload::{MessageId, SplitMix64};
+use quorate_client::{Client, Consumer, ConsumerOptions, Delivery, SettleFuture};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-/// What a consumer may hold unsettled: small enough that a killed node leaves a queue worth redelivering.
+/// Maximum unsettled messages per consumer. It is small, so that a killed node leaves a queue to redeliver.
 const CREDIT: u32 = 200;
 
-/// One first delivery of so many is handed back once, so that redelivery is tried also without faults.
-const NACK_ONE_OF: u64 = 50;
+/// One in this many first deliveries is nacked, so that redelivery is also tested without faults.
+const NACK_ONE_IN: u64 = 50;
 
-/// Before a failed attach is tried again.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Delay before a failed attach is retried.
+const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Detaching a consumer whose node is frozen must not hold up the rest.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
+/// Time limit for closing a consumer, so that a paused node cannot block the trial.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What one consumer does.
+/// The settings of one consumer.
 #[derive(Clone, Debug)]
-pub(crate) struct Consuming {
-    /// Which subscription, as the ledger numbers them.
-    pub(crate) number: usize,
+pub(crate) struct ConsumerSpec {
+    /// Index of the subscription in the checker.
+    pub(crate) subscription_index: usize,
     pub(crate) subscription: String,
-    /// Only with this does it attach for the first time: it is the only one of its subscription.
-    pub(crate) exclusive: Option<Exclusive>,
+    /// Set if this must be the only consumer of its subscription. It then attaches only when no other one is attached.
+    pub(crate) exclusive: Option<ExclusivityCheck>,
 }
 
-/// Consumes until told to stop; returns when every ack is answered.
+/// Consumes until `stop` is set, then waits for the results of the pending acks.
 pub(crate) async fn consume(
     client: Client,
     history: Arc<History>,
-    consuming: Consuming,
+    spec: ConsumerSpec,
     mut stop: watch::Receiver<bool>,
 ) {
     let (acks, answers) = mpsc::unbounded_channel();
-    let noting = tokio::spawn(note_acks(answers, Arc::clone(&history), consuming.number));
+    let recorder = tokio::spawn(record_acks(answers, Arc::clone(&history), spec.subscription_index));
     while !*stop.borrow() {
-        let Some(mut consumer) = attach(&client, &consuming, &mut stop).await else { continue };
+        let Some(mut consumer) = attach(&client, &spec, &mut stop).await else { continue };
         tokio::select! {
             biased;
             () = stopped(&mut stop) => {}
-            () = take(&mut consumer, &history, &consuming, &acks) => {}
+            () = settle_deliveries(&mut consumer, &history, &spec, &acks) => {}
         }
-        // What it holds unsettled goes back to the queue.
-        let _ = timeout(CLOSE_PATIENCE, consumer.close()).await;
+        // Closing requeues the consumer's unsettled messages.
+        let _ = timeout(CLOSE_TIMEOUT, consumer.close()).await;
     }
     drop(acks);
-    let _ = timeout(CLOSE_PATIENCE, noting).await;
+    let _ = timeout(CLOSE_TIMEOUT, recorder).await;
 }
 
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // An error means that the trial is gone: stop as well.
+    // An error means that the trial was dropped, which is also a reason to stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// A new consumer; `None` when it is time to stop, or worth another try.
-async fn attach(
-    client: &Client,
-    consuming: &Consuming,
-    stop: &mut watch::Receiver<bool>,
-) -> Option<Consumer> {
+/// Attaches a new consumer. Returns `None` if `stop` is set or the attempt failed.
+async fn attach(client: &Client, spec: &ConsumerSpec, stop: &mut watch::Receiver<bool>) -> Option<Consumer> {
     let attaching = async {
-        if let Some(exclusive) = &consuming.exclusive {
+        if let Some(exclusive) = &spec.exclusive {
             exclusive.wait().await;
         }
         client
-            .consume(
-                &consuming.subscription,
-                ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() },
-            )
+            .consume(&spec.subscription, ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() })
             .await
     };
     let attached = tokio::select! {
@@ -83,61 +76,72 @@ async fn attach(
         attached = attaching => attached,
     };
     if attached.is_err() {
-        // Normal while nodes die.
-        sleep(PAUSE).await;
+        // Failures are expected while nodes are being killed.
+        sleep(ATTACH_RETRY_DELAY).await;
     }
     attached.ok()
 }
 
-async fn take(
+async fn settle_deliveries(
     consumer: &mut Consumer,
     history: &History,
-    consuming: &Consuming,
-    acks: &mpsc::UnboundedSender<Acked>,
+    spec: &ConsumerSpec,
+    acks: &mpsc::UnboundedSender<PendingAck>,
 ) {
-    // One for each shard: wherever it is attached anew, what it held there comes again.
+    // There is one attachment per shard. When the consumer reattaches to a shard, its messages there are redelivered.
     let states: Vec<_> = consumer.attachments().collect();
     let attached = || states.iter().map(|state| state.borrow().generation).sum::<u64>();
     let mut generation = attached();
-    let mut attachment = history.attachment();
+    let mut attachment = history.next_attachment_id();
     while let Some(Ok(delivery)) = consumer.next().await {
         let now = attached();
         if now != generation {
-            (generation, attachment) = (now, history.attachment());
+            (generation, attachment) = (now, history.next_attachment_id());
         }
-        let Some(key) = note(history, consuming.number, &delivery, attachment) else { continue };
-        if delivery.attempt == 1 && is_nacked(history.run, key) {
+        let Some(key) = record_delivery(history, spec.subscription_index, &delivery, attachment) else {
+            continue;
+        };
+        if delivery.attempt == 1 && is_nacked(history.trial_id, key) {
             drop(delivery.nack());
         } else {
-            let acked = Acked { key, attempt: delivery.attempt, settling: delivery.ack() };
+            let acked = PendingAck { key, attempt: delivery.attempt, settling: delivery.ack() };
             // The channel is open as long as the consumer's task lives.
             drop(acks.send(acked));
         }
     }
 }
 
-fn note(history: &History, subscription: usize, delivery: &Delivery, attachment: u32) -> Option<Key> {
-    let (offset, attempt) = (history.place((delivery.shard(), delivery.offset)), delivery.attempt);
-    let seen = |key| Seen { key, offset, attempt, attachment };
-    history.delivered(subscription, &delivery.message.payload, seen)
+fn record_delivery(
+    history: &History,
+    subscription: usize,
+    delivery: &Delivery,
+    attachment: u32,
+) -> Option<MessageId> {
+    let (offset, attempt) = (history.global_offset((delivery.shard(), delivery.offset)), delivery.attempt);
+    let seen = |key| ObservedDelivery { key, offset, attempt, attachment };
+    history.record_delivery(subscription, &delivery.message.payload, seen)
 }
 
-fn is_nacked(run: u64, key: Key) -> bool {
-    Noise::new(run ^ key.sequence).below(NACK_ONE_OF) == 0
+fn is_nacked(run: u64, key: MessageId) -> bool {
+    SplitMix64::new(run ^ key.sequence).below(NACK_ONE_IN) == 0
 }
 
-/// An ack on its way.
-struct Acked {
-    key: Key,
+/// An ack whose result has not arrived yet.
+struct PendingAck {
+    key: MessageId,
     attempt: u32,
-    settling: Settling,
+    settling: SettleFuture,
 }
 
-async fn note_acks(mut acks: mpsc::UnboundedReceiver<Acked>, history: Arc<History>, subscription: usize) {
-    while let Some(Acked { key, attempt, settling }) = acks.recv().await {
-        // Anything else says nothing, or that the message comes again.
+async fn record_acks(
+    mut acks: mpsc::UnboundedReceiver<PendingAck>,
+    history: Arc<History>,
+    subscription: usize,
+) {
+    while let Some(PendingAck { key, attempt, settling }) = acks.recv().await {
+        // After an error, the outcome is unknown or the message will be redelivered.
         if settling.await.is_ok() {
-            history.acked(subscription, key, attempt);
+            history.checker().record_ack(subscription, key, attempt);
         }
     }
 }

@@ -1,59 +1,61 @@
-//! Makes sure that a subscription has no consumer before one attaches, so that it never has two.
+//! Waits until a subscription has no consumer, so that the trial never attaches two at once.
 //!
-//! A consumer that ended while its node was dead stays attached until the cluster noticed. What it holds goes to nobody
-//! meanwhile, and another consumer would get later messages first: rightly so, but then nothing could be said about order.
-//! One that only lost its node attaches again as the same consumer, and must get everything in order.
+//! A consumer that closed while its node was down stays attached until the cluster notices. Until then its messages are
+//! not redelivered, and a new consumer would receive later messages first. That is correct, but the trial could then no
+//! longer check the order. A consumer that only lost its node reattaches with the same identity, and must receive all
+//! messages in order.
 
-use crate::access::Reach;
-use crate::clients::starting_in;
+use crate::access::ClusterTarget;
+use crate::clients::client_in_namespace;
 use crate::failure::Failure;
 use quorate_client::{CallError, Client, ReadFrom, ReadOptions};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Asked so often.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+/// Time between two rounds of queries.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A node that does not answer by then is left for the next one.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Time to wait for one node before the next one is asked.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks each node by itself.
+/// Checks that a subscription has no consumer. Has a separate client for each node.
 #[derive(Clone, Debug)]
-pub(crate) struct Exclusive {
+pub(crate) struct ExclusivityCheck {
     nodes: Vec<Client>,
     topic: String,
     subscription: String,
 }
 
-impl Exclusive {
+impl ExclusivityCheck {
     pub(crate) fn new(
-        (reach, namespace): (&Reach, &str),
+        (cluster, namespace): (&ClusterTarget, &str),
         topic: &str,
         subscription: &str,
     ) -> Result<Self, Failure> {
-        let nodes = reach.nodes.iter().map(|node| starting_in(&reach.of(node), 0, namespace));
+        let nodes =
+            cluster.nodes.iter().map(|node| client_in_namespace(&cluster.for_node(node), 0, namespace));
         let nodes = nodes.collect::<Result<_, _>>()?;
         Ok(Self { nodes, topic: topic.to_owned(), subscription: subscription.to_owned() })
     }
 
-    /// Returns when a node whose replica is current says that nobody is attached.
+    /// Waits until a node with an up-to-date replica reports that no consumer is attached.
     pub(crate) async fn wait(&self) {
         loop {
             for node in &self.nodes {
-                if let Ok(Ok(true)) = timeout(PATIENCE, self.is_free(node)).await {
+                if let Ok(Ok(true)) = timeout(NODE_TIMEOUT, self.has_no_consumer(node)).await {
                     return;
                 }
             }
-            sleep(ASK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn is_free(&self, node: &Client) -> Result<bool, CallError> {
-        // The answer of a replica that lags would be about the past.
+    async fn has_no_consumer(&self, node: &Client) -> Result<bool, CallError> {
+        // A linearizable read makes the replica catch up first. A lagging replica would give an outdated answer.
         let newest = ReadOptions { from: ReadFrom::Newest(1), limit: Some(1), linearizable: true, key: None };
         node.read(&self.topic, newest).next().await.transpose()?;
         let described = node.describe_subscription(&self.subscription).await?;
         let subscription = described.subscription.unwrap_or_default();
-        Ok(subscription.consumers == 0 && subscription.ledger.unwrap_or_default().leased == 0)
+        Ok(subscription.consumers == 0 && subscription.counters.unwrap_or_default().leased == 0)
     }
 }

@@ -1,82 +1,83 @@
-//! What is done to the nodes, drawn from a seed: the same seed plans the same faults.
+//! Generates the faults of a trial from a seed. The same seed always yields the same plan.
 
-use super::payload::Noise;
+use super::payload::SplitMix64;
 use std::fmt;
 use std::time::Duration;
 
 /// One fault. Nodes are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// `kill -9`, and a new start after a while.
+    /// Kill a node with SIGKILL, and restart it later.
     Kill {
-        /// Which node.
+        /// Index of the node.
         node: usize,
-        /// How long it is down.
+        /// Time until the restart.
         down: Duration,
     },
-    /// SIGSTOP, and SIGCONT after a while.
+    /// Pause a node with SIGSTOP, and resume it later with SIGCONT.
     Pause {
-        /// Which node.
+        /// Index of the node.
         node: usize,
-        /// How long it stands still.
+        /// Time until the node is resumed.
         lasting: Duration,
     },
-    /// `kill -9` for all at once: a power cut, as far as processes can have one.
+    /// Kill all nodes at once with SIGKILL. This is the closest that processes can get to a power cut.
     KillAll {
-        /// How long all are down.
+        /// Time until the restart.
         down: Duration,
     },
 }
 
-/// A fault and the quiet before it.
+/// A fault and the delay before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// Counted from when the cluster is whole again, or as whole as it was waited for.
-    pub(crate) quiet: Duration,
-    /// What then.
+    /// Time before the fault, counted from the end of the wait for recovery from the previous fault.
+    pub(crate) delay: Duration,
+    /// The fault to inject.
     pub(crate) fault: Fault,
 }
 
-/// An endless plan.
+/// An endless sequence of faults.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
-    noise: Noise,
+pub(crate) struct FaultPlan {
+    rng: SplitMix64,
     nodes: usize,
 }
 
-impl Plan {
-    /// The plan of a seed.
+impl FaultPlan {
+    /// Creates the plan for a seed and a cluster of `nodes` nodes.
     pub(crate) fn new(seed: u64, nodes: usize) -> Self {
-        Self { noise: Noise::new(seed), nodes: nodes.max(1) }
+        Self { rng: SplitMix64::new(seed), nodes: nodes.max(1) }
     }
 
     fn ms(&mut self, low: u64, high: u64) -> Duration {
-        Duration::from_millis(self.noise.between(low, high))
+        Duration::from_millis(self.rng.between(low, high))
     }
 }
 
-impl Iterator for Plan {
+impl Iterator for FaultPlan {
     type Item = Step;
 
     fn next(&mut self) -> Option<Step> {
-        let quiet = self.ms(50, 400);
-        let node = usize::try_from(self.noise.below(self.nodes as u64)).unwrap_or(0);
-        let fault = match self.noise.below(100) {
-            // A short outage is over before an election; a long one is not, and its node has much to catch up.
+        let delay = self.ms(50, 400);
+        let node = usize::try_from(self.rng.below(self.nodes as u64)).unwrap_or(0);
+        let fault = match self.rng.below(100) {
+            // A short outage ends before an election. After a long one, there is a new leader and the node has to catch
+            // up.
             0..74 => Fault::Kill { node, down: self.ms(0, 500) },
             74..80 => Fault::Kill { node, down: self.ms(1_500, 3_000) },
             80..92 => Fault::Pause { node, lasting: self.ms(300, 1_500) },
-            // Longer than an election timeout: the node wakes up deposed.
+            // This is longer than an election timeout, so a paused leader is deposed by the time it resumes.
             92..96 => Fault::Pause { node, lasting: self.ms(3_500, 5_000) },
             _ => Fault::KillAll { down: self.ms(0, 1_000) },
         };
-        Some(Step { quiet, fault })
+        Some(Step { delay, fault })
     }
 }
 
 impl Fault {
-    /// The same done to another node.
-    pub(crate) fn aimed_at(self, node: usize) -> Self {
+    /// Returns the same fault for another node.
+    pub(crate) fn with_node(self, node: usize) -> Self {
         match self {
             Self::Kill { down, .. } => Self::Kill { node, down },
             Self::Pause { lasting, .. } => Self::Pause { node, lasting },
@@ -100,15 +101,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seed_decides_the_plan() {
-        let steps = |seed| Plan::new(seed, 3).take(50).collect::<Vec<_>>();
+    fn seed_determines_the_plan() {
+        let steps = |seed| FaultPlan::new(seed, 3).take(50).collect::<Vec<_>>();
         assert_eq!(steps(1), steps(1));
         assert_ne!(steps(1), steps(2));
     }
 
     #[test]
     fn plan_has_every_kind_of_fault_for_every_node_and_mostly_kills() {
-        let steps: Vec<Step> = Plan::new(1, 3).take(500).collect();
+        let steps: Vec<Step> = FaultPlan::new(1, 3).take(500).collect();
         for node in 0..3 {
             assert!(steps.iter().any(|s| matches!(s.fault, Fault::Kill { node: n, .. } if n == node)));
             assert!(steps.iter().any(|s| matches!(s.fault, Fault::Pause { node: n, .. } if n == node)));

@@ -1,33 +1,33 @@
-//! The ledger, shared by all publishers and consumers, and the longest time without a confirm.
+//! The record of a trial, which all publishers and consumers share. It holds the checker, decodes payloads for it, and
+//! measures the longest time without a confirm.
 
-use super::ledger::{Ledger, Outcome, Seen};
-use super::payload::Key;
-use super::verdict::{Counts, Violations};
+use super::checker::{Checker, ObservedDelivery, Outcome};
+use super::payload::MessageId;
 use quorate_types::Shards;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What all tasks of a trial note.
+/// The thread-safe record of all events of a trial.
 #[derive(Debug)]
 pub(crate) struct History {
-    /// Marks the messages of this trial.
-    pub(crate) run: u64,
+    /// Random id of this trial, which every payload contains.
+    pub(crate) trial_id: u64,
     shards: Shards,
-    ledger: Mutex<Ledger>,
-    gap: Mutex<Gap>,
+    checker: Mutex<Checker>,
+    gap: Mutex<ConfirmGap>,
     attachments: AtomicU32,
 }
 
 /// The time since the last confirm, and the longest such time.
 #[derive(Clone, Copy, Debug)]
-struct Gap {
+struct ConfirmGap {
     last: Option<Instant>,
     longest: Duration,
 }
 
-impl Gap {
+impl ConfirmGap {
     fn confirm(&mut self, now: Instant) {
         if let Some(last) = self.last.replace(now) {
             self.longest = self.longest.max(now.saturating_duration_since(last));
@@ -36,103 +36,84 @@ impl Gap {
 }
 
 impl History {
-    pub(crate) fn new(run: u64, publishers: usize, exclusive: &[bool], shards: Shards) -> Self {
+    pub(crate) fn new(trial_id: u64, publishers: usize, exclusive: &[bool], shards: Shards) -> Self {
         Self {
-            run,
+            trial_id,
             shards,
-            ledger: Mutex::new(Ledger::new(publishers, exclusive)),
-            gap: Mutex::new(Gap { last: None, longest: Duration::ZERO }),
+            checker: Mutex::new(Checker::new(publishers, exclusive)),
+            gap: Mutex::new(ConfirmGap { last: None, longest: Duration::ZERO }),
             attachments: AtomicU32::new(0),
         }
     }
 
-    /// One number for a place in a topic that may lie on several shards, on each of which offsets are counted.
-    pub(crate) fn place(&self, (shard, offset): (u32, u64)) -> u64 {
+    /// Combines a shard and an offset into one number that is unique in the topic. Each shard counts its own offsets.
+    pub(crate) fn global_offset(&self, (shard, offset): (u32, u64)) -> u64 {
         offset.saturating_mul(self.shards.count().into()).saturating_add(shard.into())
     }
 
-    /// The same, of a message's receipt, which does not say the shard: its key does.
-    pub(crate) fn place_of(&self, key: Key, offset: u64) -> u64 {
-        self.place((self.shards.of_key(&key.bytes()).unwrap_or_default(), offset))
+    /// Like [`Self::global_offset`], for the offset in a receipt. A receipt has no shard, so the shard is derived from
+    /// the message's key.
+    pub(crate) fn global_offset_of(&self, key: MessageId, offset: u64) -> u64 {
+        self.global_offset((self.shards.shard_for_key(&key.key_bytes()).unwrap_or_default(), offset))
     }
 
-    /// The load begins or ends now: both bound the time without a confirm.
-    pub(crate) fn mark(&self) {
+    /// Records that the load starts or ends now. Both events delimit a period without a confirm.
+    pub(crate) fn mark_load_boundary(&self) {
         self.gap().confirm(Instant::now());
     }
 
-    pub(crate) fn send(&self, publisher: u32) -> Option<Key> {
-        self.ledger().send(publisher)
-    }
-
-    pub(crate) fn answered(&self, key: Key, outcome: Outcome) {
+    pub(crate) fn record_outcome(&self, key: MessageId, outcome: Outcome) {
         if matches!(outcome, Outcome::Confirmed { .. }) {
             self.gap().confirm(Instant::now());
         }
-        self.ledger().answered(key, outcome);
+        self.checker().record_outcome(key, outcome);
     }
 
-    /// A number for a new attachment.
-    pub(crate) fn attachment(&self) -> u32 {
+    /// Returns a unique id for a new attachment of a consumer.
+    pub(crate) fn next_attachment_id(&self) -> u32 {
         self.attachments.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Notes a delivery. `None`: it is not a message of this trial, which is noted as well.
-    pub(crate) fn delivered(
+    /// Records a delivery. Returns `None`, and records corruption, if the payload is not a message of this trial.
+    pub(crate) fn record_delivery(
         &self,
         subscription: usize,
         payload: &[u8],
-        seen: impl FnOnce(Key) -> Seen,
-    ) -> Option<Key> {
-        let key = Key::read(self.run, payload);
+        seen: impl FnOnce(MessageId) -> ObservedDelivery,
+    ) -> Option<MessageId> {
+        let key = MessageId::from_payload(self.trial_id, payload);
         match key {
-            Some(key) => self.ledger().delivered(subscription, seen(key)),
-            None => self.ledger().corrupt(),
+            Some(key) => self.checker().record_delivery(subscription, seen(key)),
+            None => self.checker().record_corruption(),
         }
         key
     }
 
-    pub(crate) fn acked(&self, subscription: usize, key: Key, attempt: u32) {
-        self.ledger().acked(subscription, key, attempt);
+    pub(crate) fn record_stored(&self, payload: &[u8], place: (u32, u64)) {
+        self.record(payload, |checker, key| checker.record_stored(key, self.global_offset(place)));
     }
 
-    pub(crate) fn read_back(&self, payload: &[u8], place: (u32, u64)) {
-        self.note(payload, |ledger, key| ledger.read_back(key, self.place(place)));
-    }
-
-    pub(crate) fn moved(&self, payload: &[u8], place: (u32, u64)) {
-        self.note(payload, |ledger, key| ledger.moved(key, self.place(place)));
-    }
-
-    pub(crate) fn counts(&self) -> Counts {
-        self.ledger().counts().clone()
-    }
-
-    pub(crate) fn outstanding(&self) -> u64 {
-        self.ledger().outstanding()
+    pub(crate) fn record_moved(&self, payload: &[u8], place: (u32, u64)) {
+        self.record(payload, |checker, key| checker.record_moved(key, self.global_offset(place)));
     }
 
     pub(crate) fn longest_gap(&self) -> Duration {
         self.gap().longest
     }
 
-    /// Closes the books.
-    pub(crate) fn close(&self, moving: bool) -> (Counts, Violations) {
-        self.ledger().close(moving)
-    }
-
-    fn note(&self, payload: &[u8], note: impl FnOnce(&mut Ledger, Key)) {
-        match Key::read(self.run, payload) {
-            Some(key) => note(&mut self.ledger(), key),
-            None => self.ledger().corrupt(),
+    fn record(&self, payload: &[u8], record: impl FnOnce(&mut Checker, MessageId)) {
+        match MessageId::from_payload(self.trial_id, payload) {
+            Some(key) => record(&mut self.checker(), key),
+            None => self.checker().record_corruption(),
         }
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the checker. Do not hold the guard across an `await`.
+    pub(crate) fn checker(&self) -> MutexGuard<'_, Checker> {
+        self.checker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn gap(&self) -> MutexGuard<'_, Gap> {
+    fn gap(&self) -> MutexGuard<'_, ConfirmGap> {
         self.gap.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -142,9 +123,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn longest_time_without_a_confirm_counts_from_the_begin_to_the_end_of_the_load() {
+    fn longest_gap_includes_start_and_end_of_the_load() {
         let begin = Instant::now();
-        let mut gap = Gap { last: None, longest: Duration::ZERO };
+        let mut gap = ConfirmGap { last: None, longest: Duration::ZERO };
         for second in [0, 1, 4] {
             gap.confirm(begin + Duration::from_secs(second));
         }

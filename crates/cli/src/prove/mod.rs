@@ -1,15 +1,17 @@
-//! The promise, checked: publish and consume through all nodes while they are killed and paused, then heal, drain, read
-//! everything back and settle the books.
+//! The test behind `quorate prove`, which checks the delivery guarantees on real nodes.
 //!
-//! `faults` plans what is done to the nodes and `nemesis` does it; `publishers` and `consumers` make the load and note
-//! every answer in the `history`, whose `ledger` checks it; `audit` looks at what the cluster holds in the end.
+//! A *trial* publishes and consumes through all nodes while they are killed and paused. Then it restores all nodes,
+//! waits for the remaining deliveries, reads the topic back and counts the violations.
+//!
+//! `faults` plans the faults and `nemesis` injects them. `publishers` and `consumers` generate the load and record
+//! every result in the `history`, where the `checker` verifies it. `audit` checks the final state of the cluster.
 
 mod audit;
+mod checker;
 mod consumers;
 mod exclusive;
 mod faults;
 mod history;
-mod ledger;
 mod nemesis;
 mod payload;
 mod publishers;
@@ -19,6 +21,6 @@ mod verdict;
 mod workers;
 
 pub(crate) use nemesis::Nemesis;
-pub(crate) use payload::Noise;
+pub(crate) use payload::SplitMix64;
 pub(crate) use report::Report;
 pub(crate) use trial::{Trial, TrialOptions};

@@ -1,90 +1,100 @@
-//! Does to real processes what the plan says: one node at a time, so that a majority is always there, and seldom all.
+//! Injects the planned faults into the node processes. "Nemesis" is Jepsen's term for this component.
+//!
+//! Most faults affect one node at a time, so that a majority stays available. Occasionally all nodes are killed at
+//! once.
 
-use super::faults::{Fault, Plan};
+use super::faults::{Fault, FaultPlan};
 use crate::failure::Failure;
-use quorate_processes::{ProcessError, Processes};
+use quorate_processes::{LocalCluster, ProcessError};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The promise is worth little if it is not tried: at least so often a node is killed, on average.
-const KILL_EVERY: Duration = Duration::from_millis(2_800);
+/// The maximum average time between kills. With fewer kills, a successful trial would prove little.
+const KILL_INTERVAL: Duration = Duration::from_millis(2_800);
 
-/// How long the next fault waits for the last victim to serve again, when kills are on time. One that does not by then is
-/// the only one that may be hit next: a crash during recovery.
-const READY_PATIENCE: Duration = Duration::from_millis(2_500);
+/// How long to wait for the last victim to become ready, unless the kills are behind schedule. If the victim is still
+/// not ready, the next fault hits it again, which tests a crash during recovery.
+const READY_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// After all were killed there is no progress until two are back.
-const READY_PATIENCE_ALL: Duration = Duration::from_secs(8);
+/// How long to wait after all nodes were killed. The cluster makes no progress until two of them are running.
+const READY_TIMEOUT_ALL: Duration = Duration::from_secs(8);
 
-/// A node is asked so often.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Time between two readiness checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What was done so far.
+/// The numbers of faults so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Done {
+pub(crate) struct FaultCounts {
     pub(crate) kills: u64,
     pub(crate) pauses: u64,
     pub(crate) full_stops: u64,
-    pub(crate) ended_by_themselves: u64,
+    pub(crate) unexpected_exits: u64,
 }
 
-/// The adversary.
+/// Kills, pauses and restarts nodes according to a plan.
 pub(crate) struct Nemesis<'a> {
-    processes: &'a mut Processes,
-    plan: Plan,
-    diary: File,
+    processes: &'a mut LocalCluster,
+    plan: FaultPlan,
+    log: File,
     started: Instant,
-    done: Done,
-    /// The last victim, while it does not serve again.
-    weak: Option<usize>,
+    counts: FaultCounts,
+    /// The last victim, until it is ready again.
+    recovering: Option<usize>,
 }
 
 impl<'a> Nemesis<'a> {
-    /// Writes what it does into `faults.log` in the directory.
-    pub(crate) fn new(processes: &'a mut Processes, seed: u64, directory: &Path) -> Result<Self, Failure> {
+    /// Creates a nemesis that logs each fault to `faults.log` in `directory`.
+    pub(crate) fn new(processes: &'a mut LocalCluster, seed: u64, directory: &Path) -> Result<Self, Failure> {
         let path = directory.join("faults.log");
-        let diary = File::create(&path).map_err(|source| Failure::Directory { path, source })?;
-        let plan = Plan::new(seed, processes.nodes().len());
-        Ok(Self { processes, plan, diary, started: Instant::now(), done: Done::default(), weak: None })
+        let log = File::create(&path).map_err(|source| Failure::Directory { path, source })?;
+        let plan = FaultPlan::new(seed, processes.nodes().len());
+        Ok(Self {
+            processes,
+            plan,
+            log,
+            started: Instant::now(),
+            counts: FaultCounts::default(),
+            recovering: None,
+        })
     }
 
-    /// What was done so far.
-    pub(crate) fn done(&self) -> Done {
-        self.done
+    /// Returns the numbers of faults so far.
+    pub(crate) fn counts(&self) -> FaultCounts {
+        self.counts
     }
 
-    /// One fault after the other until the deadline; `told` hears of each.
-    pub(crate) async fn rage(
+    /// Injects faults one after another until the deadline. Calls `on_fault` after each one.
+    pub(crate) async fn inject_until(
         &mut self,
         deadline: Instant,
-        mut told: impl FnMut(Done),
+        mut on_fault: impl FnMut(FaultCounts),
     ) -> Result<(), Failure> {
         self.started = Instant::now();
         while let Some(step) = self.plan.next() {
-            if Instant::now() + step.quiet >= deadline {
+            if Instant::now() + step.delay >= deadline {
                 break;
             }
-            sleep(step.quiet).await;
-            let fault = self.weak.map_or(step.fault, |weak| step.fault.aimed_at(weak));
-            self.note(&fault.to_string());
-            self.inflict(fault).await?;
-            told(self.done);
-            self.revive()?;
+            sleep(step.delay).await;
+            let fault = self.recovering.map_or(step.fault, |recovering| step.fault.with_node(recovering));
+            self.write_log(&fault.to_string());
+            self.inject(fault).await?;
+            on_fault(self.counts);
+            self.restart_exited()?;
         }
         sleep(deadline.saturating_duration_since(Instant::now())).await;
         Ok(())
     }
 
-    /// Everything runs and serves again, or that is the failure.
-    pub(crate) async fn heal(&mut self, patience: Duration) -> Result<(), Failure> {
-        self.note("heal");
-        self.revive()?;
+    /// Restarts all nodes that are down and waits until all are ready. Fails if they are not ready within `timeout`.
+    pub(crate) async fn heal(&mut self, timeout: Duration) -> Result<(), Failure> {
+        self.write_log("heal");
+        self.restart_exited()?;
         loop {
-            match self.processes.wait_ready(patience, |_, _| {}).await {
-                Err(ended @ ProcessError::Ended { .. }) if self.done.ended_by_themselves < 10 => {
+            match self.processes.wait_ready(timeout, |_, _| {}).await {
+                Err(ended @ ProcessError::Exited { .. }) if self.counts.unexpected_exits < 10 => {
                     self.ended(&ended)?;
                 }
                 ended => return Ok(ended?),
@@ -92,7 +102,7 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    async fn inflict(&mut self, fault: Fault) -> Result<(), Failure> {
+    async fn inject(&mut self, fault: Fault) -> Result<(), Failure> {
         match fault {
             Fault::Kill { node, down } => {
                 self.kill(node).await?;
@@ -103,7 +113,7 @@ impl<'a> Nemesis<'a> {
             Fault::Pause { node, lasting } => {
                 if let Some(victim) = self.processes.node_mut(node) {
                     victim.pause()?;
-                    self.done.pauses += 1;
+                    self.counts.pauses += 1;
                     sleep(lasting).await;
                     victim.resume()?;
                 }
@@ -113,7 +123,7 @@ impl<'a> Nemesis<'a> {
                 for node in 0..self.processes.nodes().len() {
                     self.kill(node).await?;
                 }
-                self.done.full_stops += 1;
+                self.counts.full_stops += 1;
                 sleep(down).await;
                 self.processes.start_all()?;
                 self.wait_for_all().await;
@@ -125,62 +135,62 @@ impl<'a> Nemesis<'a> {
     async fn kill(&mut self, node: usize) -> Result<(), Failure> {
         if let Some(victim) = self.processes.node_mut(node) {
             victim.kill().await?;
-            self.done.kills += 1;
+            self.counts.kills += 1;
         }
         Ok(())
     }
 
-    /// Waits for the victim while kills are on time.
+    /// Waits until the victim is ready, but not if the kills are behind schedule.
     async fn wait_for(&mut self, node: usize) {
         let since = Instant::now();
-        self.weak = Some(node);
+        self.recovering = Some(node);
         loop {
             if self.processes.is_ready(node).await {
-                self.weak = None;
+                self.recovering = None;
                 return;
             }
-            if self.is_late() || since.elapsed() >= READY_PATIENCE {
+            if self.is_behind_schedule() || since.elapsed() >= READY_TIMEOUT {
                 return;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn wait_for_all(&mut self) {
         let since = Instant::now();
         for node in 0..self.processes.nodes().len() {
-            self.weak = Some(node);
+            self.recovering = Some(node);
             while !self.processes.is_ready(node).await {
-                if since.elapsed() >= READY_PATIENCE_ALL {
+                if since.elapsed() >= READY_TIMEOUT_ALL {
                     return;
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
-        self.weak = None;
+        self.recovering = None;
     }
 
-    fn is_late(&self) -> bool {
-        let due = self.started.elapsed().as_millis() / KILL_EVERY.as_millis();
-        u128::from(self.done.kills) < due
+    fn is_behind_schedule(&self) -> bool {
+        let due = self.started.elapsed().as_millis() / KILL_INTERVAL.as_millis();
+        u128::from(self.counts.kills) < due
     }
 
-    /// A node that ended by itself broke a promise, too; the others must go on being tried.
-    fn revive(&mut self) -> Result<(), Failure> {
+    /// Restarts nodes that exited unexpectedly, so that the trial can continue. Each such exit counts as a violation.
+    fn restart_exited(&mut self) -> Result<(), Failure> {
         while let Err(ended) = self.processes.check() {
             self.ended(&ended)?;
         }
         Ok(())
     }
 
-    fn ended(&mut self, ended: &ProcessError) -> Result<(), Failure> {
-        self.done.ended_by_themselves += 1;
-        self.note(&ended.to_string());
+    fn ended(&mut self, handle_exit: &ProcessError) -> Result<(), Failure> {
+        self.counts.unexpected_exits += 1;
+        self.write_log(&handle_exit.to_string());
         Ok(self.processes.start_all()?)
     }
 
-    fn note(&mut self, what: &str) {
-        // The diary is for whoever looks for the cause afterwards: a full disk must not end the trial.
-        let _ = writeln!(self.diary, "{:9.3} s  {what}", self.started.elapsed().as_secs_f64());
+    fn write_log(&mut self, what: &str) {
+        // The log is only for debugging. A full disk must not end the trial.
+        let _ = writeln!(self.log, "{:9.3} s  {what}", self.started.elapsed().as_secs_f64());
     }
 }

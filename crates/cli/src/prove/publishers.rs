@@ -1,95 +1,96 @@
-//! Publishers: each with a client and a session of its own, at a steady rate, through another node to begin with.
+//! The publishers of a trial. Each has its own client and session, starts on a different node and publishes at a steady
+//! rate.
 
+use super::checker::Outcome;
 use super::history::History;
-use super::ledger::Outcome;
-use super::payload::Key;
+use super::payload::MessageId;
 use quorate_client::{Client, Confirmation, Message, PublishError, PublisherOptions};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Messages are sent in small bursts: timers have milliseconds.
+/// Time between bursts of messages. Timers have millisecond resolution, so messages cannot be timed one by one.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Timers of a busy machine are late by less than this.
-const MADE_UP_FOR: Duration = Duration::from_millis(200);
+/// The longest delay that a publisher catches up on. Timers on a busy machine are late by less than this.
+const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
-/// A publisher that gets no confirms stops at so many.
+/// Maximum number of unconfirmed messages per publisher.
 const WINDOW: u32 = 1_000;
 
-/// After so long without a confirm nobody knows: far longer than any planned outage.
+/// Time without a confirm after which the outcome is unknown. It is far longer than any planned outage.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What one publisher does.
+/// The settings of one publisher.
 #[derive(Clone, Debug)]
-pub(crate) struct Publishing {
-    /// Which publisher.
+pub(crate) struct PublisherSpec {
+    /// Index of the publisher.
     pub(crate) publisher: u32,
     pub(crate) topic: String,
     pub(crate) messages_per_second: u32,
     pub(crate) message_bytes: usize,
 }
 
-/// Publishes until told to stop; returns when every message is answered one way or the other.
+/// Publishes until `stop` is set, then waits for the outcome of every message.
 pub(crate) async fn publish(
     client: Client,
     history: Arc<History>,
-    publishing: Publishing,
+    spec: PublisherSpec,
     stop: watch::Receiver<bool>,
 ) {
     let options = PublisherOptions {
         window_messages: WINDOW,
         timeout: TIMEOUT,
-        // Through all nodes: that is what is tried.
+        // The trial must test publishing through every node, not only through the leader.
         prefer_leader: false,
         ..PublisherOptions::default()
     };
     let publisher = client.publisher(options);
     let (sent, confirmations) = mpsc::unbounded_channel();
-    let answers = tokio::spawn(note_answers(confirmations, Arc::clone(&history)));
+    let recorder = tokio::spawn(record_outcomes(confirmations, Arc::clone(&history)));
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut owed = 0.0;
+    let mut messages_due = 0.0;
     let mut last = Instant::now();
     while !*stop.borrow() {
         ticks.tick().await;
-        // A late tick is made up for; an outage is not: afterwards the rate goes on as before.
-        let passed = last.elapsed().min(MADE_UP_FOR);
+        // Catch up after a late tick, but not after an outage, so that the rate stays steady.
+        let passed = last.elapsed().min(CATCH_UP_MAX);
         last = Instant::now();
-        owed += f64::from(publishing.messages_per_second) * passed.as_secs_f64();
-        while owed >= 1.0 {
-            owed -= 1.0;
-            let Some(key) = history.send(publishing.publisher) else { return };
-            let message = Message::new(key.payload(history.run, publishing.message_bytes))
+        messages_due += f64::from(spec.messages_per_second) * passed.as_secs_f64();
+        while messages_due >= 1.0 {
+            messages_due -= 1.0;
+            let Some(key) = history.checker().record_send(spec.publisher) else { return };
+            let message = Message::new(key.payload(history.trial_id, spec.message_bytes))
                 .subject(format!("prove.{}", key.publisher))
-                .key(key.bytes().to_vec());
-            match publisher.send(&publishing.topic, message).await {
+                .key(key.key_bytes().to_vec());
+            match publisher.send(&spec.topic, message).await {
                 // The channel is open as long as this task lives.
                 Ok(confirmation) => drop(sent.send((key, confirmation))),
-                Err(error) => history.answered(key, outcome(&error)),
+                Err(error) => history.record_outcome(key, outcome(&error)),
             }
         }
     }
     drop(sent);
-    // Answers come within the publisher's timeout.
-    let _ = answers.await;
+    // Every outcome arrives within the publisher's timeout.
+    let _ = recorder.await;
 }
 
-async fn note_answers(
-    mut confirmations: mpsc::UnboundedReceiver<(Key, Confirmation)>,
+async fn record_outcomes(
+    mut confirmations: mpsc::UnboundedReceiver<(MessageId, Confirmation)>,
     history: Arc<History>,
 ) {
     while let Some((key, confirmation)) = confirmations.recv().await {
         let outcome = match confirmation.await {
-            Ok(receipt) => Outcome::Confirmed { offset: history.place_of(key, receipt.offset) },
+            Ok(receipt) => Outcome::Confirmed { offset: history.global_offset_of(key, receipt.offset) },
             Err(error) => outcome(&error),
         };
-        history.answered(key, outcome);
+        history.record_outcome(key, outcome);
     }
 }
 
-/// Only what is sure is called a failure: a timeout says nothing about what became of the message.
+/// Classifies an error. Only a definite failure counts as refused: after a timeout, the message may have been stored.
 fn outcome(error: &PublishError) -> Outcome {
     match error {
         PublishError::Refused(_) | PublishError::NotSent { .. } => Outcome::Refused,
@@ -105,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_sure_is_a_failure() {
+    fn only_definite_failures_count_as_refused() {
         let after = Duration::from_secs(1);
         assert_eq!(outcome(&PublishError::NotSent { after, last: None }), Outcome::Refused);
         for unsure in

@@ -1,6 +1,6 @@
 //! The report that `quorate prove` prints.
 
-use super::nemesis::Done;
+use super::nemesis::FaultCounts;
 use super::verdict::{Counts, Violations};
 use serde::Serialize;
 use std::fmt::Display;
@@ -11,7 +11,7 @@ const NODES: u64 = 3;
 /// The result of a trial.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
-    /// Absent when nothing was done to the nodes.
+    /// The seed of the faults. Absent if no faults were injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) seed: Option<u64>,
     pub(crate) seconds: f64,
@@ -22,18 +22,18 @@ pub(crate) struct Report {
     pub(crate) lost: u64,
     pub(crate) duplicates: u64,
     pub(crate) out_of_order: u64,
-    /// Everything that was wrong, in detail.
+    /// The count of each kind of violation.
     pub(crate) violations: Violations,
     pub(crate) longest_time_without_confirm_ms: u64,
     pub(crate) kills: u64,
     pub(crate) pauses: u64,
-    /// How often all nodes were killed at once; each node counts among the kills.
+    /// How often all nodes were killed at once. Each of these nodes is also counted in `kills`.
     pub(crate) full_stops: u64,
     /// Absent when there were no workers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) worker_kills: Option<u64>,
-    /// Whether the promise was kept.
-    pub(crate) kept: bool,
+    /// True if there was no violation.
+    pub(crate) passed: bool,
 }
 
 impl Report {
@@ -41,11 +41,11 @@ impl Report {
         mut counts: Counts,
         mut violations: Violations,
         longest_gap: std::time::Duration,
-        done: Done,
+        faults: FaultCounts,
     ) -> Self {
         // A message that is still unanswered at the end has an unknown outcome too.
         counts.unknown = counts.sent.saturating_sub(counts.confirmed + counts.refused);
-        violations.nodes_ended += done.ended_by_themselves;
+        violations.nodes_ended += faults.unexpected_exits;
         Self {
             seed: None,
             seconds: 0.0,
@@ -55,12 +55,12 @@ impl Report {
             lost: violations.lost(),
             duplicates: violations.duplicates(),
             out_of_order: violations.out_of_order,
-            kept: violations.is_none(),
+            passed: violations.is_empty(),
             violations,
             longest_time_without_confirm_ms: u64::try_from(longest_gap.as_millis()).unwrap_or(u64::MAX),
-            kills: done.kills,
-            pauses: done.pauses,
-            full_stops: done.full_stops,
+            kills: faults.kills,
+            pauses: faults.pauses,
+            full_stops: faults.full_stops,
             worker_kills: None,
         }
     }
@@ -147,7 +147,7 @@ impl Report {
             ("corrupt", found.corrupt, "content that no publisher sent"),
             ("counters not adding up", found.not_conserved, "subscriptions with inconsistent counters"),
             ("replicas that differ", found.replicas_differ, "same log, but different state"),
-            ("nodes that ended", found.nodes_ended, "exited without being killed"),
+            ("nodes that exited", found.nodes_ended, "exited without being killed"),
         ];
         let shown = rows.into_iter().filter(|row @ (_, count, _)| *count > 0 || totals.contains(row));
         shown.map(|(name, count, meaning)| line(name, count, meaning)).collect()
@@ -158,7 +158,7 @@ fn line(name: &str, value: impl Display, meaning: &str) -> String {
     format!("{name:<22}{value:>9}  {meaning}")
 }
 
-#[expect(clippy::cast_precision_loss, reason = "shown with one digit")]
+#[expect(clippy::cast_precision_loss, reason = "the value is shown with one decimal place")]
 fn seconds(ms: u64) -> f64 {
     ms as f64 / 1000.0
 }
@@ -181,8 +181,8 @@ mod tests {
             moved: 92,
         };
         let violations = Violations { lost_undelivered: 1, stored_twice: 2, ..Violations::default() };
-        let done = Done { kills: 5, full_stops: 1, ..Done::default() };
-        let report = Report::new(counts, violations, Duration::ZERO, done);
+        let faults = FaultCounts { kills: 5, full_stops: 1, ..FaultCounts::default() };
+        let report = Report::new(counts, violations, Duration::ZERO, faults);
         let text = Report { subscriptions: 2, worker_kills: Some(3), ..report }.text();
         let mut totals: Vec<(u64, Vec<u64>)> = Vec::new();
         for line in text.lines().filter(|line| !line.is_empty() && !line.contains("outage")) {
@@ -200,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn one_violation_of_any_kind_breaks_the_promise() {
-        let report = |violations, done| Report::new(Counts::default(), violations, Duration::ZERO, done);
-        assert!(report(Violations::default(), Done::default()).kept);
+    fn any_violation_fails_the_trial() {
+        let report = |violations, faults| Report::new(Counts::default(), violations, Duration::ZERO, faults);
+        assert!(report(Violations::default(), FaultCounts::default()).passed);
         let lost = Violations { lost_stored: 1, ..Violations::default() };
-        assert!(!report(lost, Done::default()).kept);
-        let ended = Done { ended_by_themselves: 1, ..Done::default() };
+        assert!(!report(lost, FaultCounts::default()).passed);
+        let ended = FaultCounts { unexpected_exits: 1, ..FaultCounts::default() };
         let report = report(Violations::default(), ended);
-        assert!(!report.kept && report.text().contains("nodes that ended"));
+        assert!(!report.passed && report.text().contains("nodes that exited"));
     }
 }

@@ -1,77 +1,77 @@
-//! What a run counted, and what was wrong in it.
+//! The results of a trial: counts of events, and counts of violations.
 
 use serde::Serialize;
 
-/// Numbers that are neither good nor bad.
+/// Counts of normal events. These counts do not indicate a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Counts {
-    /// Messages handed to the cluster.
+    /// Messages sent to the cluster.
     pub(crate) sent: u64,
     /// Messages with a receipt.
     pub(crate) confirmed: u64,
-    /// Messages refused for sure.
+    /// Messages that were definitely not stored.
     pub(crate) refused: u64,
-    /// Messages of which nobody knows.
+    /// Messages whose outcome is unknown.
     pub(crate) unknown: u64,
-    /// Deliveries over all subscriptions, repeated ones included.
+    /// Deliveries in all subscriptions, including redeliveries.
     pub(crate) delivered: u64,
-    /// Deliveries of what the subscription had got before, not acked then.
+    /// Deliveries of a message that the same subscription had delivered before.
     pub(crate) redelivered: u64,
-    /// Acks that were answered as committed.
+    /// Acks that the cluster confirmed as committed.
     pub(crate) acked: u64,
-    /// Messages that workers moved on, where there are workers.
+    /// Messages that workers moved to the second topic.
     pub(crate) moved: u64,
 }
 
-/// Breaches of the promise (DESIGN §2). One above zero fails the run.
+/// Violations of the delivery guarantees. The trial fails if any count is above zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Violations {
-    /// Confirmed, and never delivered to a subscription.
+    /// Confirmed messages that a subscription never delivered.
     pub(crate) lost_undelivered: u64,
-    /// Confirmed, and not in the topic when it was read back.
+    /// Confirmed messages that were missing when the topic was read back.
     pub(crate) lost_stored: u64,
-    /// Confirmed, and never moved on by a worker.
+    /// Confirmed messages that no worker moved.
     pub(crate) lost_unmoved: u64,
-    /// Moved on twice.
+    /// Messages that workers moved twice.
     pub(crate) moved_twice: u64,
-    /// One message at two offsets.
+    /// Messages that were seen at two offsets.
     pub(crate) stored_twice: u64,
-    /// Delivered under a newer attempt, or again, although its ack was committed.
+    /// Messages that were delivered again although their ack was committed.
     pub(crate) delivered_after_ack: u64,
-    /// First deliveries of one publisher to a subscription with one consumer in another order than they were sent.
+    /// Messages that a single-consumer subscription first delivered after a later message of the same publisher.
     pub(crate) out_of_order: u64,
-    /// One attempt delivered to two consumers.
+    /// Attempts that were delivered to two consumers.
     pub(crate) leased_twice: u64,
-    /// Two messages at one offset.
+    /// Cases of two messages at one offset.
     pub(crate) offset_clash: u64,
-    /// Refused for sure, and there all the same.
+    /// Messages that were refused but were stored anyway.
     pub(crate) phantom: u64,
-    /// Bytes that nobody sent.
+    /// Payloads that no publisher sent.
     pub(crate) corrupt: u64,
-    /// Subscriptions whose counters do not add up: routed = ready + leased + … (DESIGN §2.9).
+    /// Subscriptions in which the number of routed messages differs from the sum of ready, leased, acked and so on.
     pub(crate) not_conserved: u64,
-    /// Replicas that applied the same entries and have another state.
+    /// Groups whose replicas applied the same entries but have different states.
     pub(crate) replicas_differ: u64,
-    /// Nodes that ended although nobody asked them to.
+    /// Nodes that exited without being killed.
     pub(crate) nodes_ended: u64,
 }
 
 impl Violations {
-    /// Confirmed messages that are gone.
+    /// Returns the number of confirmed messages that are missing.
     #[must_use]
     pub(crate) fn lost(&self) -> u64 {
         self.lost_undelivered + self.lost_stored + self.lost_unmoved
     }
 
-    /// Messages that are there more than once.
+    /// Returns the number of duplicated messages.
     #[must_use]
     pub(crate) fn duplicates(&self) -> u64 {
         self.stored_twice + self.delivered_after_ack + self.moved_twice
     }
 
-    /// Whether the promise was kept.
+    /// Returns true if there is no violation.
     #[must_use]
-    pub(crate) fn is_none(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }

@@ -1,26 +1,26 @@
-//! Workers: processes that move each message of a subscription to another topic in one commit, and are killed at random.
+//! The workers of `--exactly-once`: `quorate move` processes that are killed at random while they move messages.
 
-use super::payload::Noise;
-use crate::access::Reach;
+use super::payload::SplitMix64;
+use crate::access::ClusterTarget;
 use crate::failure::Failure;
 use quorate_processes::{Command, Process};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Enough to hand each other's work around.
+/// Enough workers that they take over each other's messages.
 const WORKERS: usize = 3;
 
-/// So long nothing happens to any of them, in milliseconds.
-const QUIET_MS: (u64, u64) = (100, 900);
+/// Minimum and maximum time between two kills, in milliseconds.
+const KILL_INTERVAL_MS: (u64, u64) = (100, 900);
 
-/// What a worker may hold: small enough that a killed one leaves something half done, and not everything.
+/// Maximum unsettled messages per worker. A killed worker should leave some of the work unfinished, but not all of it.
 const CREDIT: u32 = 200;
 
-/// They die with it.
+/// The worker processes. They are killed when this value is dropped.
 pub(super) struct Workers {
     processes: Vec<Process>,
-    noise: Noise,
+    rng: SplitMix64,
     pub(super) kills: u64,
 }
 
@@ -29,14 +29,20 @@ impl Workers {
     pub(super) fn start(
         directory: Option<&Path>,
         seed: u64,
-        (reach, namespace): (&Reach, &str),
+        (cluster, namespace): (&ClusterTarget, &str),
         (subscription, topic): (&str, &str),
     ) -> Result<Self, Failure> {
         let program = std::env::current_exe().map_err(|source| Failure::Runtime { source })?;
         let worker = |number: usize| {
-            // Each begins with another node.
-            let nodes: Vec<&str> =
-                reach.nodes.iter().cycle().skip(number).take(reach.nodes.len()).map(String::as_str).collect();
+            // Each worker lists a different node first.
+            let nodes: Vec<&str> = cluster
+                .nodes
+                .iter()
+                .cycle()
+                .skip(number)
+                .take(cluster.nodes.len())
+                .map(String::as_str)
+                .collect();
             let credit = format!("--credit={CREDIT}");
             let nodes = format!("--nodes={}", nodes.join(","));
             let namespace = format!("--namespace={namespace}");
@@ -44,32 +50,36 @@ impl Workers {
             Process::new(Command {
                 name: format!("worker {number}"),
                 program: program.clone(),
-                arguments: arguments.map(str::to_owned).into_iter().chain(reach.arguments.clone()).collect(),
+                arguments: arguments
+                    .map(str::to_owned)
+                    .into_iter()
+                    .chain(cluster.arguments.clone())
+                    .collect(),
                 environment: Vec::new(),
                 log: directory.map_or_else(|| "/dev/null".into(), |d| d.join(format!("worker-{number}.log"))),
             })
         };
         let mut workers =
-            Self { processes: (1..=WORKERS).map(worker).collect(), noise: Noise::new(seed), kills: 0 };
-        workers.revive()?;
+            Self { processes: (1..=WORKERS).map(worker).collect(), rng: SplitMix64::new(seed), kills: 0 };
+        workers.restart_stopped()?;
         Ok(workers)
     }
 
-    /// Kills one after the other, and starts it again at once, for ever.
-    pub(super) async fn rage(&mut self) -> Result<(), Failure> {
+    /// Kills a random worker and restarts it immediately, in an endless loop.
+    pub(super) async fn kill_repeatedly(&mut self) -> Result<(), Failure> {
         loop {
-            sleep(Duration::from_millis(self.noise.between(QUIET_MS.0, QUIET_MS.1))).await;
-            let victim = usize::try_from(self.noise.below(WORKERS as u64)).unwrap_or(0);
+            sleep(Duration::from_millis(self.rng.between(KILL_INTERVAL_MS.0, KILL_INTERVAL_MS.1))).await;
+            let victim = usize::try_from(self.rng.below(WORKERS as u64)).unwrap_or(0);
             if let Some(victim) = self.processes.get_mut(victim) {
                 victim.kill().await?;
                 self.kills += 1;
             }
-            self.revive()?;
+            self.restart_stopped()?;
         }
     }
 
-    /// Starts those that do not run: killed ones, and those that met no node for as long as they try.
-    pub(super) fn revive(&mut self) -> Result<(), Failure> {
+    /// Starts the workers that are not running, because they were killed or timed out while no node was reachable.
+    pub(super) fn restart_stopped(&mut self) -> Result<(), Failure> {
         for process in &mut self.processes {
             if process.pid().is_none() || process.check().is_err() {
                 process.start()?;

@@ -80,7 +80,7 @@ fn free_base_port() -> u16 {
 }
 
 #[test]
-fn second_dev_names_the_taken_ports_or_the_reason_of_its_node() {
+fn second_dev_reports_ports_or_directory_in_use() {
     let first = Dev::start(&["--nodes=1"]);
     let second = |dir: &std::path::Path, base: u16| {
         let output = quorate(

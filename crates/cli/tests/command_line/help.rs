@@ -1,4 +1,4 @@
-//! Help and completion.
+//! Tests of the help pages and the completion scripts.
 
 use crate::{quorate, stdout};
 

@@ -1,10 +1,11 @@
-//! The binary as a user sees it: help, exit statuses, configuration, profiles, and commands against `quorate dev`.
-#![allow(clippy::unwrap_used, reason = "a test may panic, and its helper functions with it")]
+//! Tests of the binary: help, exit statuses, configuration, profiles, and commands against `quorate dev`.
+#![allow(clippy::unwrap_used, reason = "helper functions of tests may panic")]
 
 mod dev;
 mod help;
 mod messages;
 mod profiles;
+mod signals;
 #[cfg(target_os = "linux")]
 mod terminal;
 
@@ -33,18 +34,18 @@ fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
-fn written(dir: &Path, name: &str, text: &str) -> String {
+fn write_file(dir: &Path, name: &str, text: &str) -> String {
     let path = dir.join(name);
     std::fs::write(&path, text).unwrap();
     path.to_str().unwrap().to_owned()
 }
 
 #[test]
-fn help_teaches_and_exits_0() {
+fn help_has_examples_and_exits_0() {
     let help = quorate(&["--help"], &[]);
     assert_eq!(help.status.code(), Some(0));
-    for taught in ["quorate dev", "quorate options", "prove"] {
-        assert!(stdout(&help).contains(taught), "{taught} is not in the help");
+    for expected in ["quorate dev", "quorate options", "prove"] {
+        assert!(stdout(&help).contains(expected), "{expected} is not in the help");
     }
     for command in [
         "serve",
@@ -82,8 +83,8 @@ fn wrong_usage_exits_2() {
 }
 
 #[test]
-fn unreachable_cluster_exits_3_within_the_timeout_and_says_whom_it_asked() {
-    // Port 9 is "discard"; nobody listens there.
+fn unreachable_cluster_exits_3_and_names_the_addresses() {
+    // Port 9 (the "discard" service) has no listener.
     let arguments = ["topic", "list", "--nodes", "127.0.0.1:9", "--timeout", "300ms"];
     let output = quorate(&arguments, &[]);
     assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
@@ -96,14 +97,14 @@ fn unreachable_cluster_exits_3_within_the_timeout_and_says_whom_it_asked() {
 
 #[test]
 fn node_that_does_not_answer_is_not_healthy() {
-    // Port 9 is "discard"; nobody listens there.
+    // Port 9 (the "discard" service) has no listener.
     let output = quorate(&["health", "--url", "http://127.0.0.1:9/readyz"], &[]);
     assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
     assert!(stderr(&output).contains("NOT_READY"), "{}", stderr(&output));
 }
 
 #[test]
-fn pod_is_printed_as_the_node_that_it_is() {
+fn pod_name_is_printed_as_node_id() {
     let output = quorate(&["serve", "--print-config"], &[("QUORATE_POD", "quorate-2")]);
     assert!(stdout(&output).contains("node = 3\n"), "{}{}", stdout(&output), stderr(&output));
 }
@@ -111,7 +112,7 @@ fn pod_is_printed_as_the_node_that_it_is() {
 #[test]
 fn flag_wins_over_environment_over_file_over_default() {
     let dir = tempfile::tempdir().unwrap();
-    let file = written(
+    let file = write_file(
         dir.path(),
         "q.toml",
         "node = 7\ndata_dir = \"from-file\"\n[limits]\nsession_timeout_ms = 7000\n",
@@ -136,7 +137,7 @@ fn printed_configuration_is_a_valid_file() {
     let dir = tempfile::tempdir().unwrap();
     let first =
         stdout(&quorate(&["serve", "--print-config", "--peers", "1=a:1,2=b:2", "--listen-http=off"], &[]));
-    let file = written(dir.path(), "q.toml", &first);
+    let file = write_file(dir.path(), "q.toml", &first);
     let second = quorate(&["serve", "--print-config", "--config", &file], &[]);
     assert_eq!(stdout(&second), first, "{}", stderr(&second));
 }
@@ -144,7 +145,7 @@ fn printed_configuration_is_a_valid_file() {
 #[test]
 fn configuration_typo_exits_2_and_is_named() {
     let dir = tempfile::tempdir().unwrap();
-    let file = written(dir.path(), "q.toml", "node = 1\ndata_dri = \"x\"\n");
+    let file = write_file(dir.path(), "q.toml", "node = 1\ndata_dri = \"x\"\n");
     let output = quorate(&["serve", "--config", &file], &[]);
     assert_eq!(output.status.code(), Some(2));
     for part in ["CONFIG_INVALID", "data_dri", "data_dir", "line 2"] {
@@ -155,7 +156,7 @@ fn configuration_typo_exits_2_and_is_named() {
 }
 
 #[test]
-fn configuration_that_cannot_work_exits_2_and_names_the_setting() {
+fn invalid_configuration_exits_2_and_names_the_setting() {
     let not_a_peer = quorate(&["serve", "--node", "3", "--peers", "1=a:1,2=b:1"], &[]);
     assert_eq!(not_a_peer.status.code(), Some(2));
     assert!(stderr(&not_a_peer).contains("CONFIG_INVALID") && stderr(&not_a_peer).contains('3'));
@@ -164,7 +165,7 @@ fn configuration_that_cannot_work_exits_2_and_names_the_setting() {
 }
 
 #[test]
-fn a_node_that_others_reach_refuses_to_start_without_certificates_or_the_word() {
+fn exposed_node_requires_tls_or_insecure() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let data = format!("--data-dir={}", data.display());
@@ -175,15 +176,15 @@ fn a_node_that_others_reach_refuses_to_start_without_certificates_or_the_word() 
     for part in ["INSECURE", "0.0.0.0:0", "not encrypted", "--insecure"] {
         assert!(stderr(&refused).contains(part), "{part} is not in: {}", stderr(&refused));
     }
-    assert!(!dir.path().join("data").exists(), "nothing was touched");
+    assert!(!dir.path().join("data").exists(), "the data directory must not be created");
     let peers = ["serve", &data, "--listen-client=127.0.0.1:0", "--listen-peer=[::]:0", "--listen-http=off"];
     let refused = quorate(&peers, &[]);
     assert_eq!(refused.status.code(), Some(2));
-    assert!(stderr(&refused).contains("taken for a node"), "{}", stderr(&refused));
+    assert!(stderr(&refused).contains("trusted as a node"), "{}", stderr(&refused));
 }
 
 #[test]
-fn a_configuration_is_printed_wherever_its_files_are_and_with_no_secret() {
+fn print_config_shows_paths_without_reading_the_files() {
     let arguments = [
         "serve",
         "--print-config",
@@ -198,15 +199,27 @@ fn a_configuration_is_printed_wherever_its_files_are_and_with_no_secret() {
 }
 
 #[test]
-fn a_certificate_that_cannot_be_used_is_named() {
+fn unusable_certificate_is_named_in_the_error() {
     let dir = tempfile::tempdir().unwrap();
     let data = format!("--data-dir={}", dir.path().join("data").display());
-    let file = written(dir.path(), "tls.crt", "nothing of the kind");
+    let file = write_file(dir.path(), "tls.crt", "not a certificate");
     let (cert, key) = (format!("--tls-client-cert={file}"), "--tls-client-key=/nowhere/tls.key".to_owned());
     let refused = quorate(&["serve", &data, "--listen-client=127.0.0.1:0", &cert, &key], &[]);
     assert_eq!(refused.status.code(), Some(4), "{}", stderr(&refused));
     assert!(stderr(&refused).contains("/nowhere/tls.key"), "{}", stderr(&refused));
     let client = quorate(&["cluster", "status", "--ca", &file], &[]);
     assert_eq!(client.status.code(), Some(6), "{}", stderr(&client));
-    assert!(stderr(&client).contains("holds no certificate"), "{}", stderr(&client));
+    assert!(stderr(&client).contains("contains no certificate"), "{}", stderr(&client));
+}
+
+#[test]
+fn token_without_a_usable_expiry_is_shown_without_a_date() {
+    use base64::Engine;
+    let dir = tempfile::tempdir().unwrap();
+    for (claims, has_date) in [("{}", false), (r#"{"exp":999999999999}"#, false), (r#"{"exp":1}"#, true)] {
+        let token = format!("e30.{}.x", base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(claims));
+        let shown = quorate(&["token", "show", &write_file(dir.path(), "token", &token)], &[]);
+        assert!(shown.status.success(), "{claims}: {}", stderr(&shown));
+        assert_eq!(stdout(&shown).contains("1970"), has_date, "{}", stdout(&shown));
+    }
 }

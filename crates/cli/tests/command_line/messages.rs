@@ -64,7 +64,7 @@ fn seek_returns_when_the_messages_are_ready() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("topic create orders --retention-age 1h");
     dev.run("subscription create packing orders paid");
-    let lines = crate::written(dev.dir(), "lines", &"x\n".repeat(30_000));
+    let lines = crate::write_file(dev.dir(), "lines", &"x\n".repeat(30_000));
     dev.run(&format!("publish orders --subject paid --lines --file {lines}"));
     dev.run("subscription purge packing");
     for (to, ready) in [("earliest", 30_000), ("offset:10", 29_990), ("latest", 0)] {
@@ -73,4 +73,34 @@ fn seek_returns_when_the_messages_are_ready() {
         let described = dev.run("subscription describe packing --output json");
         assert!(described.contains(&format!("\"ready\":{ready},")), "{to}: {described}");
     }
+}
+
+#[test]
+fn discarded_lines_are_not_counted_as_stored() {
+    let dev = Dev::start(&["--nodes=1"]);
+    let publish =
+        format!("publish orders --lines --file {}", crate::write_file(dev.dir(), "lines", "a\nb\n"));
+    let text = dev.run(&publish);
+    assert!(text.starts_with("no messages stored; 2 discarded"), "{text}");
+    dev.run("subscription create packing orders");
+    assert_eq!(dev.run(&publish), "2 messages stored, orders@2 to orders@3\n");
+}
+
+#[test]
+fn export_reports_the_next_offset_only_for_one_shard() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("namespace create shop --shards 2");
+    dev.run("topic create clicks --spread --retention-age 1h --namespace shop");
+    for shard in [0, 1] {
+        dev.run(&format!("publish clicks x --namespace shop --shard {shard}"));
+    }
+    let export = format!("export clicks --namespace shop --file {}", dev.dir().join("export").display());
+    assert_eq!(dev.run(&export), "exported 2 messages\n");
+    assert_eq!(dev.run(&format!("{export} --shard 1")), "exported 1 message; the next offset is 1\n");
+}
+
+#[test]
+fn built_in_role_can_be_shown() {
+    let dev = Dev::start(&["--nodes=1", "--auth"]);
+    assert_eq!(dev.run("role show admin"), "publish,consume,configure,administer@*:#\n");
 }

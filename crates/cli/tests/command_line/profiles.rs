@@ -1,6 +1,6 @@
 //! Profiles, and the protection of credentials.
 
-use crate::{quorate, stderr, stdout, written};
+use crate::{quorate, stderr, stdout, write_file};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
@@ -32,7 +32,7 @@ impl Files {
     fn new(profiles: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let [profiles, secret] = [("profiles.toml", profiles), ("secret", "hunter2")].map(|(name, text)| {
-            let path = written(dir.path(), name, text);
+            let path = write_file(dir.path(), name, text);
             std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
             path
         });
@@ -73,11 +73,11 @@ fn credentials_are_not_sent_to_other_machines_without_tls_or_insecure() {
 fn profile_supplies_addresses_and_credentials_and_typed_options_override_it() {
     let files = Files::new(PROFILES);
     files.fails("topic list --profile remote", &[], (2, "token to 192.0.2.1:7411 in plain text"));
-    files.fails("topic list", &[("QUORATE_PROFILE", "local")], (3, "asked 127.0.0.1:9;"));
-    files.fails("publish --profile local -- orders -1", &[], (3, "asked 127.0.0.1:9;"));
-    files.fails("topic list --profile remote --nodes 127.0.0.1:1", &[], (3, "asked 127.0.0.1:1;"));
+    files.fails("topic list", &[("QUORATE_PROFILE", "local")], (3, "(tried 127.0.0.1:9)"));
+    files.fails("publish --profile local -- orders -1", &[], (3, "(tried 127.0.0.1:9)"));
+    files.fails("topic list --profile remote --nodes 127.0.0.1:1", &[], (3, "(tried 127.0.0.1:1)"));
     files.fails("topic list --profile remote --token-file missing", &[], (6, "cannot read missing"));
-    files.fails("topic list --profile mesh", &[], (3, "asked 0.0.0.0:9;"));
+    files.fails("topic list --profile mesh", &[], (3, "(tried 0.0.0.0:9)"));
     files.fails("topic list --profile mesh --nodes 192.0.2.1:1", &[], (2, "INSECURE"));
     files.fails("bench --profile remote", &[], (2, "INSECURE"));
     files.fails("topic list --profile remoet", &[], (2, "did you mean `remote`?"));
@@ -89,11 +89,11 @@ fn variables_for_another_cluster_do_not_mix_with_a_profile() {
     let files = Files::new(PROFILES);
     let other =
         [("QUORATE_NODES", "127.0.0.1:1"), ("QUORATE_INSECURE", "true"), ("QUORATE_TOKEN_FILE", "missing")];
-    files.fails("topic list --profile local", &other, (3, "asked 127.0.0.1:9;"));
+    files.fails("topic list --profile local", &other, (3, "(tried 127.0.0.1:9)"));
     files.fails("topic list --profile remote", &other, (2, "INSECURE"));
     let exported = [("QUORATE_PROFILE", "local")];
     files.fails("topic list --nodes 127.0.0.1:1", &exported, (2, "not in the profile `local`"));
-    files.fails("topic list --nodes 127.0.0.1:9", &exported, (3, "asked 127.0.0.1:9;"));
+    files.fails("topic list --nodes 127.0.0.1:9", &exported, (3, "(tried 127.0.0.1:9)"));
 }
 
 #[test]

@@ -1,87 +1,89 @@
-//! What may go wrong with copies.
+//! Errors of backup and restore.
 
 use crate::error::CallError;
 use quorate_types::Refusal;
 use thiserror::Error;
 
-/// Bytes that are no backup, or not a whole one.
+/// A backup file is invalid, or cannot be read or written.
 #[derive(Debug, Error)]
 pub enum FormatError {
-    /// They begin otherwise.
-    #[error("this is not a backup of quorate")]
+    /// The file does not start with the expected magic bytes.
+    #[error("this is not a Quorate backup")]
     NotABackup,
-    /// A newer program wrote it.
-    #[error("the backup has format {found}, and this program knows {known}: use a newer quorate")]
+    /// A newer version of Quorate wrote the file.
+    #[error("the backup has format {found}, but this version supports format {known}: upgrade quorate")]
     Version {
-        /// What it says.
+        /// The format version of the file.
         found: u32,
-        /// What is known here.
+        /// The format version that this library supports.
         known: u32,
     },
-    /// It ends before its end.
-    #[error("the backup is cut short, after {frames} frames")]
+    /// The file ends before its end frame.
+    #[error("the backup is truncated after {frames} frames")]
     Truncated {
-        /// How many frames are whole.
+        /// Number of complete frames.
         frames: u64,
     },
-    /// A frame is not what was written.
+    /// A frame is corrupt or out of place.
     #[error("frame {frame} of the backup is damaged: {what}")]
     Damaged {
-        /// Which one, from 0.
+        /// Index of the frame, counted from 0.
         frame: u64,
-        /// What is wrong with it.
+        /// Description of the damage.
         what: &'static str,
     },
-    /// It cannot be read or written.
+    /// Reading or writing the file failed.
     #[error("cannot read or write the backup: {0}")]
     Io(#[from] std::io::Error),
 }
 
-/// Why no backup was taken.
+/// Why a backup failed.
 #[derive(Debug, Error)]
 pub enum BackupError {
-    /// A call was refused, or not answered.
+    /// A call was refused or timed out.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The copy of a shard broke off: what was written is no use.
-    #[error("the copy of shard {shard} of namespace {namespace} broke off: {last}; take the backup again")]
-    BrokeOff {
-        /// Of which namespace.
+    /// The stream of a shard was interrupted. The partial backup is unusable.
+    #[error(
+        "the backup of shard {shard} of namespace {namespace} was interrupted: {last}; take the backup again"
+    )]
+    Interrupted {
+        /// The namespace that was being backed up.
         namespace: String,
-        /// Which shard.
+        /// The shard that was being backed up.
         shard: u32,
-        /// What it ended with.
+        /// The error that ended the stream.
         last: Refusal,
     },
-    /// It could not be written.
+    /// The backup could not be written.
     #[error(transparent)]
     Format(#[from] FormatError),
 }
 
-/// Why nothing was restored.
+/// Why a restore failed.
 #[derive(Debug, Error)]
 pub enum RestoreError {
-    /// The backup is not a whole one.
+    /// The backup is invalid or incomplete.
     #[error("{0}; nothing is restored")]
     Format(#[from] FormatError),
-    /// A call was refused, or not answered.
+    /// A call was refused or timed out.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// A namespace that was asked for is not in it.
+    /// A requested namespace is not in the backup.
     #[error("the backup has no namespace {0}")]
     Missing(String),
-    /// What the cluster took in is not what was copied.
+    /// The content hash of a restored shard differs from the hash in the backup.
     #[error(
-        "shard {shard} of namespace {namespace} holds {restored} and should hold {copied}; nothing is restored"
+        "shard {shard} of namespace {namespace} has content hash {restored}, expected {copied}; nothing is restored"
     )]
-    Differs {
-        /// Of which namespace.
+    HashMismatch {
+        /// The namespace that was being restored.
         namespace: String,
-        /// Which shard.
+        /// The shard whose hash differs.
         shard: u32,
-        /// Hash of what was copied.
+        /// The hash in the backup.
         copied: String,
-        /// Hash of what was taken in.
+        /// The hash of the restored shard.
         restored: String,
     },
 }

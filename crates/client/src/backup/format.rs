@@ -1,20 +1,20 @@
-//! A backup as a file: what is in which frame, and in which order.
+//! The backup file format: the kinds of frames and their order. The `frames` module encodes a single frame.
 //!
 //! ```text
 //! file      = "quorate backup\r\n" header namespace* end
 //! header    = frame 1: JSON { format, cluster, created_ms, version }
-//! namespace = frame 2: JSON { namespace, shards }, then of each shard in order its parts
-//! part      = frame 3: a protobuf message quorate.v1.CopyPart: head, rows, entries, rows, end
+//! namespace = frame 2: JSON { namespace, shards }, then the parts of each shard, in order
+//! part      = frame 3: a protobuf message quorate.v1.BackupPart: header, rows, entries, rows, trailer
 //! end       = frame 4: JSON { namespaces: [ { namespace, shards: [ { shard, term, index, content_hash } ] } ] }
 //! ```
-//! Nothing follows the end: what has none was cut short. Fields of the JSON may be added; a change that an older program would
-//! read wrongly has another number of the format.
+//! A file without an end frame is truncated, and no data may follow that frame. JSON fields can be added freely. A
+//! change that an older version would misread needs a new format number.
 
 use super::error::FormatError;
 use super::frames::{FrameReader, FrameWriter};
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_wire::v1::{self, copy_part::Part};
+use quorate_wire::v1::{self, backup_part::Part};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -26,75 +26,75 @@ const NAMESPACE: u8 = 2;
 const PART: u8 = 3;
 const END: u8 = 4;
 
-/// What begins a backup.
+/// The first frame of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Header {
     format: u32,
-    /// Which cluster it is of.
+    /// ID of the cluster that was backed up.
     cluster: String,
     created_ms: u64,
-    /// Of the program that wrote it.
+    /// Version of Quorate that wrote the backup.
     version: String,
 }
 
-/// What begins a namespace.
+/// The frame that precedes the parts of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Heading {
+struct NamespaceHeader {
     namespace: String,
     shards: u32,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct End {
-    namespaces: Vec<CopiedNamespace>,
+    namespaces: Vec<NamespaceSummary>,
 }
 
 /// A namespace in a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiedNamespace {
-    /// Its name.
+pub struct NamespaceSummary {
+    /// Name of the namespace.
     pub namespace: String,
-    /// Its shards, in order.
-    pub shards: Vec<CopiedShard>,
+    /// The shards of the namespace, in order.
+    pub shards: Vec<ShardSummary>,
 }
 
 /// A shard in a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiedShard {
-    /// Which one, from 0.
+pub struct ShardSummary {
+    /// Number of the shard, counted from 0.
     pub shard: u32,
-    /// The entry of its log after which it was so,
+    /// Term of the last log entry that the backup includes.
     pub term: u64,
-    /// by its index.
+    /// Index of the last log entry that the backup includes.
     pub index: u64,
-    /// Hash of what it holds, in hexadecimal: equal where the same is held.
+    /// Hash of the shard's content, in hexadecimal. Shards with the same content have the same hash.
     pub content_hash: String,
 }
 
-/// A thing in a backup.
+/// An item that [`BackupReader::next`] returns.
 #[derive(Clone, Debug, PartialEq)]
 pub enum BackupItem {
-    /// A namespace begins.
+    /// The start of a namespace.
     Namespace {
-        /// Its name.
+        /// Name of the namespace.
         namespace: String,
-        /// How many shards it has.
+        /// Number of shards of the namespace.
         shards: u32,
     },
-    /// A part of the namespace's next shard.
-    Part(v1::CopyPart),
-    /// All of it was read, and is whole.
-    End(Vec<CopiedNamespace>),
+    /// The next part of the current namespace's shards.
+    Part(v1::BackupPart),
+    /// The end of the backup, which is complete and intact.
+    End(Vec<NamespaceSummary>),
 }
 
-/// Writes a backup. It is one when [`BackupWriter::end`] has returned.
+/// Writes a backup. The backup is valid only after [`BackupWriter::end`] has returned.
 pub struct BackupWriter<W> {
     frames: FrameWriter<W>,
-    namespaces: Vec<CopiedNamespace>,
+    namespaces: Vec<NamespaceSummary>,
 }
 
 impl<W: AsyncWrite + Unpin> BackupWriter<W> {
-    /// Begins one of a cluster, at that time.
+    /// Starts a backup of `cluster` by writing the header.
     ///
     /// # Errors
     /// [`FormatError::Io`].
@@ -106,38 +106,39 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         Ok(writer)
     }
 
-    /// Begins a namespace: its shards follow in order.
+    /// Starts a namespace. The parts of its shards must follow in order.
     ///
     /// # Errors
     /// [`FormatError::Io`].
     pub async fn namespace(&mut self, namespace: &str, shards: u32) -> Result<(), FormatError> {
-        let heading = Heading { namespace: namespace.to_owned(), shards };
-        self.namespaces.push(CopiedNamespace { namespace: heading.namespace.clone(), shards: Vec::new() });
-        self.json(NAMESPACE, &heading).await
+        let header = NamespaceHeader { namespace: namespace.to_owned(), shards };
+        self.namespaces.push(NamespaceSummary { namespace: header.namespace.clone(), shards: Vec::new() });
+        self.json(NAMESPACE, &header).await
     }
 
     /// Adds a part of a shard.
     ///
     /// # Errors
     /// [`FormatError::Io`].
-    pub async fn part(&mut self, part: &v1::CopyPart) -> Result<(), FormatError> {
+    pub async fn part(&mut self, part: &v1::BackupPart) -> Result<(), FormatError> {
         if let Some(namespace) = self.namespaces.last_mut() {
-            note(&mut namespace.shards, part);
+            record_part(&mut namespace.shards, part);
         }
-        self.frames.put(PART, &part.encode_to_vec()).await
+        self.frames.write_frame(PART, &part.encode_to_vec()).await
     }
 
-    /// Bytes so far.
+    /// Number of bytes written so far.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.frames.bytes
     }
 
-    /// Ends it. Answers what is in it, and where it was written to: whoever has to be sure syncs that.
+    /// Finishes the backup. Returns its table of contents and the writer, which the caller must sync to make the backup
+    /// durable.
     ///
     /// # Errors
     /// [`FormatError::Io`].
-    pub async fn end(mut self) -> Result<(Vec<CopiedNamespace>, W), FormatError> {
+    pub async fn end(mut self) -> Result<(Vec<NamespaceSummary>, W), FormatError> {
         let end = End { namespaces: self.namespaces.clone() };
         self.json(END, &end).await?;
         Ok((end.namespaces, self.frames.flush().await?))
@@ -145,18 +146,18 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
 
     async fn json(&mut self, kind: u8, value: &impl Serialize) -> Result<(), FormatError> {
         let body = serde_json::to_vec(value).map_err(|error| FormatError::Io(error.into()))?;
-        self.frames.put(kind, &body).await
+        self.frames.write_frame(kind, &body).await
     }
 }
 
-/// Notes what a part says of its shard.
-fn note(shards: &mut Vec<CopiedShard>, part: &v1::CopyPart) {
+/// Adds a shard's header or trailer to the table of contents.
+fn record_part(shards: &mut Vec<ShardSummary>, part: &v1::BackupPart) {
     match (&part.part, shards.last_mut()) {
-        (Some(Part::Head(head)), _) => {
+        (Some(Part::Header(head)), _) => {
             let (shard, term, index) = (head.shard, head.term, head.index);
-            shards.push(CopiedShard { shard, term, index, content_hash: String::new() });
+            shards.push(ShardSummary { shard, term, index, content_hash: String::new() });
         }
-        (Some(Part::End(end)), Some(shard)) => shard.content_hash = hex(&end.content_hash),
+        (Some(Part::Trailer(end)), Some(shard)) => shard.content_hash = hex(&end.content_hash),
         _ => {}
     }
 }
@@ -165,87 +166,87 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Reads a backup. Nothing of it counts before [`BackupItem::End`] came.
+/// Reads a backup. The backup is known to be intact only after [`BackupItem::End`] has been returned.
 pub struct BackupReader<R> {
     frames: FrameReader<R>,
     header: Header,
-    namespaces: Vec<CopiedNamespace>,
-    /// Shards of the namespace that are still to come, with the one that is being read.
-    expected: u32,
-    within: bool,
+    namespaces: Vec<NamespaceSummary>,
+    /// Number of unfinished shards in the current namespace, including the one being read.
+    shards_remaining: u32,
+    in_shard: bool,
 }
 
 impl<R: AsyncRead + Unpin> BackupReader<R> {
-    /// Begins.
+    /// Reads and checks the header.
     ///
     /// # Errors
-    /// [`FormatError`] when it is no backup, or one of a newer format.
+    /// [`FormatError`] if the input is not a backup, or has a newer format.
     pub async fn begin(input: R) -> Result<Self, FormatError> {
         let mut frames = FrameReader::begin(input, MAGIC).await?;
         let (kind, body) = frames.next().await?;
         let header: Option<Header> = json(&body).filter(|_| kind == HEADER);
-        let header = header.ok_or_else(|| frames.damaged("it is no header"))?;
+        let header = header.ok_or_else(|| frames.damaged("invalid header"))?;
         if header.format != FORMAT {
             return Err(FormatError::Version { found: header.format, known: FORMAT });
         }
-        Ok(Self { frames, header, namespaces: Vec::new(), expected: 0, within: false })
+        Ok(Self { frames, header, namespaces: Vec::new(), shards_remaining: 0, in_shard: false })
     }
 
-    /// Which cluster it is of.
+    /// ID of the cluster that was backed up.
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.header.cluster
     }
 
-    /// When it was taken, in milliseconds since 1970.
+    /// When the backup was taken, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn created_ms(&self) -> u64 {
         self.header.created_ms
     }
 
-    /// What comes next. After the end there is nothing to ask for.
+    /// Reads the next item. Do not call it again after [`BackupItem::End`].
     ///
     /// # Errors
-    /// [`FormatError`] when it is cut short or damaged here.
+    /// [`FormatError`] if the backup is truncated or damaged.
     pub async fn next(&mut self) -> Result<BackupItem, FormatError> {
         let (kind, body) = self.frames.next().await?;
         match kind {
-            NAMESPACE if self.expected == 0 => {
-                let heading: Heading =
-                    json(&body).ok_or_else(|| self.frames.damaged("it names no namespace"))?;
-                let Heading { namespace, shards } = heading;
-                self.namespaces.push(CopiedNamespace { namespace: namespace.clone(), shards: Vec::new() });
-                self.expected = shards;
+            NAMESPACE if self.shards_remaining == 0 => {
+                let header: NamespaceHeader =
+                    json(&body).ok_or_else(|| self.frames.damaged("invalid namespace frame"))?;
+                let NamespaceHeader { namespace, shards } = header;
+                self.namespaces.push(NamespaceSummary { namespace: namespace.clone(), shards: Vec::new() });
+                self.shards_remaining = shards;
                 Ok(BackupItem::Namespace { namespace, shards })
             }
-            PART if self.expected > 0 => self.part(body).map(BackupItem::Part),
-            END if self.expected == 0 => {
-                let end: End = json(&body).ok_or_else(|| self.frames.damaged("it is no end"))?;
+            PART if self.shards_remaining > 0 => self.part(body).map(BackupItem::Part),
+            END if self.shards_remaining == 0 => {
+                let end: End = json(&body).ok_or_else(|| self.frames.damaged("invalid end frame"))?;
                 if end.namespaces != self.namespaces {
-                    return Err(self.frames.damaged("the end tells of something else"));
+                    return Err(self.frames.damaged("the end frame does not match the content"));
                 }
-                if !self.frames.is_over().await? {
-                    return Err(self.frames.damaged("something follows the end"));
+                if !self.frames.is_at_eof().await? {
+                    return Err(self.frames.damaged("unexpected data after the end frame"));
                 }
                 Ok(BackupItem::End(end.namespaces))
             }
-            _ => Err(self.frames.damaged("it does not belong here")),
+            _ => Err(self.frames.damaged("unexpected kind of frame")),
         }
     }
 
-    fn part(&mut self, body: Bytes) -> Result<v1::CopyPart, FormatError> {
-        let part = v1::CopyPart::decode(body).map_err(|_| self.frames.damaged("it is no part of a copy"))?;
+    fn part(&mut self, body: Bytes) -> Result<v1::BackupPart, FormatError> {
+        let part = v1::BackupPart::decode(body).map_err(|_| self.frames.damaged("invalid shard part"))?;
         match &part.part {
-            Some(Part::Head(_)) if !self.within => self.within = true,
-            Some(Part::End(_)) if self.within => {
-                self.within = false;
-                self.expected -= 1;
+            Some(Part::Header(_)) if !self.in_shard => self.in_shard = true,
+            Some(Part::Trailer(_)) if self.in_shard => {
+                self.in_shard = false;
+                self.shards_remaining -= 1;
             }
-            Some(Part::Rows(_) | Part::Entries(_)) if self.within => {}
-            _ => return Err(self.frames.damaged("this part of a copy does not belong here")),
+            Some(Part::Rows(_) | Part::Entries(_)) if self.in_shard => {}
+            _ => return Err(self.frames.damaged("shard part is out of order")),
         }
         if let Some(namespace) = self.namespaces.last_mut() {
-            note(&mut namespace.shards, &part);
+            record_part(&mut namespace.shards, &part);
         }
         Ok(part)
     }

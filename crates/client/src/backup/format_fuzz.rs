@@ -1,11 +1,11 @@
-//! Fuzz target of a backup's file: see docs/fuzzing.md.
+//! Fuzz target for the backup file format. See docs/development/fuzzing.md.
 
-use super::tests::{block_on, read, written};
+use super::tests::{block_on, read, sample_backup};
 use super::*;
 use crate::backup::frames::BODY_BYTES_MAX;
 use quorate_fuzz::{Source, peak_bytes, run};
 
-/// The frames of a backup: their kinds and bodies.
+/// Splits a backup into the kinds and bodies of its frames.
 fn frames(bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
     block_on(async {
         let mut reader = FrameReader::begin(bytes, MAGIC).await.unwrap();
@@ -17,8 +17,8 @@ fn frames(bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
     })
 }
 
-/// Changes frames and writes them anew, with checksums that are good.
-fn rewritten(source: &mut Source<'_>, mut frames: Vec<(u8, Vec<u8>)>) -> Vec<u8> {
+/// Mutates the frames and writes them again with valid checksums.
+fn mutate_frames(source: &mut Source<'_>, mut frames: Vec<(u8, Vec<u8>)>) -> Vec<u8> {
     for _ in 0..=source.below(2) {
         let (at, other) = (source.below(frames.len()), source.below(frames.len()));
         match source.byte() % 5 {
@@ -34,27 +34,27 @@ fn rewritten(source: &mut Source<'_>, mut frames: Vec<(u8, Vec<u8>)>) -> Vec<u8>
     block_on(async {
         let mut writer = FrameWriter::begin(Vec::new(), MAGIC).await.unwrap();
         for (kind, body) in &frames {
-            writer.put(*kind, body).await.unwrap();
+            writer.write_frame(*kind, body).await.unwrap();
         }
         writer.flush().await.unwrap()
     })
 }
 
-/// Whoever wrote a file, and whatever became of it: it is read wholly, or it is said what is wrong with it.
+/// Any input is either read completely or rejected with an error, using bounded memory.
 #[test]
 fn fuzz_backup() {
-    let whole = written();
-    let frames = frames(&whole);
+    let intact = sample_backup();
+    let frames = frames(&intact);
     run!(|source, seen| {
-        seen.valid();
-        let mut bytes = if source.flip() { rewritten(source, frames.clone()) } else { whole.clone() };
+        seen.count_valid();
+        let mut bytes = if source.flip() { mutate_frames(source, frames.clone()) } else { intact.clone() };
         if source.one_in(3) {
             source.damage(&mut bytes);
         }
         let (items, peak) = peak_bytes(|| read(&bytes));
-        // A frame is read into memory that is there before it is: as much as a frame may be.
+        // The reader allocates a frame's buffer before reading it, so it can allocate up to the maximum frame size.
         assert!(peak <= BODY_BYTES_MAX + (1 << 20) + 64 * bytes.len(), "{peak} bytes for {}", bytes.len());
-        seen.damaged(items.is_ok());
+        seen.count_damaged(items.is_ok());
         if let Ok(items) = items {
             let Some(BackupItem::End(namespaces)) = items.last() else { panic!("{items:?}") };
             let begun = items.iter().filter(|item| matches!(item, BackupItem::Namespace { .. })).count();

@@ -1,23 +1,23 @@
-//! The format: what is written is read, anything else is refused, and a file of an earlier day is read for ever.
+//! Tests of the backup file format: round trip, detection of damage, and compatibility with old files.
 
 use super::*;
 use std::future::Future;
 
-/// Memory is all that is waited for.
+/// Runs a future that only does in-memory I/O.
 pub(super) fn block_on<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
 }
 
-fn part(part: Part) -> v1::CopyPart {
-    v1::CopyPart { part: Some(part) }
+fn part(part: Part) -> v1::BackupPart {
+    v1::BackupPart { part: Some(part) }
 }
 
-fn row(n: u8) -> v1::CopyRow {
-    v1::CopyRow { key: Bytes::from(vec![n; 9]), value: Bytes::from(vec![1, n, n]) }
+fn row(n: u8) -> v1::BackupRow {
+    v1::BackupRow { key: Bytes::from(vec![n; 9]), value: Bytes::from(vec![1, n, n]) }
 }
 
-fn parts(shard: u32) -> Vec<v1::CopyPart> {
-    let head = v1::CopyHead {
+fn parts(shard: u32) -> Vec<v1::BackupPart> {
+    let head = v1::BackupHeader {
         shard,
         shards: 2,
         now_ms: 1_000,
@@ -25,16 +25,16 @@ fn parts(shard: u32) -> Vec<v1::CopyPart> {
         index: 70 + u64::from(shard),
         ..Default::default()
     };
-    let entry = v1::CopyEntry { rows: vec![row(6)], payload: Bytes::from_static(b"payload") };
+    let entry = v1::BackupEntry { rows: vec![row(6)], payload: Bytes::from_static(b"payload") };
     vec![
-        part(Part::Head(head)),
-        part(Part::Rows(v1::CopyRows { rows: vec![row(4), row(7)] })),
-        part(Part::Entries(v1::CopyEntries { entries: vec![entry] })),
-        part(Part::End(v1::CopyEnd { content_hash: Bytes::from(vec![0xab; 16]) })),
+        part(Part::Header(head)),
+        part(Part::Rows(v1::BackupRows { rows: vec![row(4), row(7)] })),
+        part(Part::Entries(v1::BackupEntries { entries: vec![entry] })),
+        part(Part::Trailer(v1::BackupTrailer { content_hash: Bytes::from(vec![0xab; 16]) })),
     ]
 }
 
-pub(super) fn written() -> Vec<u8> {
+pub(super) fn sample_backup() -> Vec<u8> {
     block_on(async {
         let mut writer = BackupWriter::begin(Vec::new(), "5f0c", 1_800_000_000_000).await.unwrap();
         writer.namespace("shop", 2).await.unwrap();
@@ -63,10 +63,10 @@ pub(super) fn read(bytes: &[u8]) -> Result<Vec<BackupItem>, FormatError> {
 }
 
 #[test]
-fn what_is_written_is_read() {
-    let items = read(&written()).unwrap();
+fn backup_round_trips() {
+    let items = read(&sample_backup()).unwrap();
     assert_eq!(items[0], BackupItem::Namespace { namespace: "shop".to_owned(), shards: 2 });
-    let read: Vec<v1::CopyPart> = items
+    let read: Vec<v1::BackupPart> = items
         .iter()
         .filter_map(|item| match item {
             BackupItem::Part(part) => Some(part.clone()),
@@ -79,57 +79,57 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn what_is_cut_short_anywhere_is_refused() {
-    let whole = written();
-    for len in 0..whole.len() {
-        let error = read(&whole[..len]).unwrap_err();
+fn truncated_backup_is_rejected() {
+    let intact = sample_backup();
+    for len in 0..intact.len() {
+        let error = read(&intact[..len]).unwrap_err();
         assert!(matches!(error, FormatError::Truncated { .. } | FormatError::NotABackup), "{len}: {error}");
     }
 }
 
 #[test]
-fn any_flipped_bit_and_anything_that_follows_is_refused() {
-    let whole = written();
-    for at in 0..whole.len() * 8 {
-        let mut flipped = whole.clone();
+fn flipped_bit_or_trailing_data_is_rejected() {
+    let intact = sample_backup();
+    for at in 0..intact.len() * 8 {
+        let mut flipped = intact.clone();
         flipped[at / 8] ^= 1 << (at % 8);
         assert!(read(&flipped).is_err(), "bit {at}");
     }
-    assert!(read(&[whole.as_slice(), &[0]].concat()).is_err());
-    assert!(read(&[whole.as_slice(), &whole].concat()).is_err());
+    assert!(read(&[intact.as_slice(), &[0]].concat()).is_err());
+    assert!(read(&[intact.as_slice(), &intact].concat()).is_err());
 }
 
 #[test]
-fn frames_that_are_exchanged_or_left_out_are_refused() {
-    let whole = written();
-    // The two last parts of the two shards are alike, but for what comes before them.
+fn swapped_or_missing_frames_are_rejected() {
+    let intact = sample_backup();
+    // The trailers of the two shards are identical, so only the chained checksum distinguishes them.
     let mut starts = vec![MAGIC.len()];
-    while let Some(&at) = starts.last().filter(|at| **at < whole.len()) {
-        let len = u32::from_le_bytes(whole[at..at + 4].try_into().unwrap()) as usize;
+    while let Some(&at) = starts.last().filter(|at| **at < intact.len()) {
+        let len = u32::from_le_bytes(intact[at..at + 4].try_into().unwrap()) as usize;
         starts.push(at + 5 + len + 4);
     }
     for pair in starts.windows(3) {
         let [a, b, c] = [pair[0], pair[1], pair[2]];
-        let exchanged = [&whole[..a], &whole[b..c], &whole[a..b], &whole[c..]].concat();
+        let exchanged = [&intact[..a], &intact[b..c], &intact[a..b], &intact[c..]].concat();
         assert!(read(&exchanged).is_err());
-        assert!(read(&[&whole[..a], &whole[b..]].concat()).is_err());
+        assert!(read(&[&intact[..a], &intact[b..]].concat()).is_err());
     }
 }
 
 #[test]
-fn a_newer_format_says_so() {
+fn newer_format_is_reported() {
     let bytes = block_on(async {
         let mut frames = FrameWriter::begin(Vec::new(), MAGIC).await.unwrap();
         let header = Header { format: 2, cluster: String::new(), created_ms: 0, version: "9".to_owned() };
-        frames.put(HEADER, &serde_json::to_vec(&header).unwrap()).await.unwrap();
+        frames.write_frame(HEADER, &serde_json::to_vec(&header).unwrap()).await.unwrap();
         frames.flush().await.unwrap()
     });
     assert!(matches!(read(&bytes), Err(FormatError::Version { found: 2, known: 1 })));
 }
 
-/// Written by the first program that wrote backups. It must be read by every later one.
+/// `golden.backup` was written by the first version that had backups. Every later version must read it.
 #[test]
-fn the_first_backup_is_still_read() {
+fn golden_backup_is_readable() {
     let golden = include_bytes!("golden.backup");
-    assert_eq!(read(golden).unwrap(), read(&written()).unwrap());
+    assert_eq!(read(golden).unwrap(), read(&sample_backup()).unwrap());
 }

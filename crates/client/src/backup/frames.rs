@@ -1,22 +1,22 @@
-//! Frames, one after the other, each with a checksum over itself and the one before.
+//! The framing of backup files. Each frame's checksum also covers the checksum of the previous frame.
 //!
 //! ```text
-//! frame = [bytes u32: of the body][kind u8][body][crc u32: CRC-32C of the crc before, bytes, kind and body]
+//! frame = [body length u32][kind u8][body][crc u32: CRC-32C of the previous crc, length, kind and body]
 //! ```
-//! All numbers are little-endian; the crc before the first frame is 0. A frame that is missing, repeated or moved is noticed as one
-//! that is damaged.
+//! All numbers are little-endian. For the first frame, the previous crc is 0. A missing, repeated or reordered frame
+//! therefore causes a checksum mismatch.
 
 use super::error::FormatError;
 use bytes::Bytes;
 use std::io::ErrorKind;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The largest body: a part of a copy is at most what one message may be.
+/// Maximum size of a frame's body. A backup part fits in one gRPC message, which has the same limit.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 const HEAD_BYTES: usize = 5;
 
-fn checksum(before: u32, head: &[u8], body: &[u8]) -> u32 {
-    let crc = crc32c::crc32c(&before.to_le_bytes());
+fn checksum(previous_crc: u32, head: &[u8], body: &[u8]) -> u32 {
+    let crc = crc32c::crc32c(&previous_crc.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c_append(crc, head), body)
 }
 
@@ -34,8 +34,8 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Ok(Self { out, crc: 0, frames: 0, bytes: magic.len() as u64 })
     }
 
-    pub(super) async fn put(&mut self, kind: u8, body: &[u8]) -> Result<(), FormatError> {
-        let too_large = || FormatError::Damaged { frame: self.frames, what: "it is too large to be written" };
+    pub(super) async fn write_frame(&mut self, kind: u8, body: &[u8]) -> Result<(), FormatError> {
+        let too_large = || FormatError::Damaged { frame: self.frames, what: "too large to write" };
         let len =
             u32::try_from(body.len()).ok().filter(|_| body.len() <= BODY_BYTES_MAX).ok_or_else(too_large)?;
         let mut head = [0; HEAD_BYTES];
@@ -74,14 +74,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// The next frame: its kind and its body.
+    /// Reads the next frame, and returns its kind and body.
     pub(super) async fn next(&mut self) -> Result<(u8, Bytes), FormatError> {
         let mut head = [0; HEAD_BYTES];
         self.fill(&mut head).await?;
         let [l0, l1, l2, l3, kind] = head;
         let len = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
         if len > BODY_BYTES_MAX {
-            return Err(self.damaged("it says that it is too large"));
+            return Err(self.damaged("length exceeds the maximum"));
         }
         let mut body = vec![0; len];
         self.fill(&mut body).await?;
@@ -89,14 +89,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.fill(&mut crc).await?;
         self.crc = checksum(self.crc, &head, &body);
         if self.crc.to_le_bytes() != crc {
-            return Err(self.damaged("its checksum is another one"));
+            return Err(self.damaged("checksum mismatch"));
         }
         self.frames += 1;
         Ok((kind, body.into()))
     }
 
-    /// Whether nothing more comes.
-    pub(super) async fn is_over(&mut self) -> Result<bool, FormatError> {
+    /// Whether the input has ended. Consumes one byte if it has not.
+    pub(super) async fn is_at_eof(&mut self) -> Result<bool, FormatError> {
         Ok(self.input.read(&mut [0; 1]).await? == 0)
     }
 

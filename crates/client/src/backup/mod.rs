@@ -1,15 +1,15 @@
-//! Copies of namespaces in files, and namespaces made of them.
+//! Backs up namespaces to files, and restores them.
 
 mod error;
+mod export;
 mod format;
 mod frames;
 mod restore;
-mod take;
 
 pub use error::{BackupError, FormatError, RestoreError};
-pub use format::{BackupItem, BackupReader, BackupWriter, CopiedNamespace, CopiedShard};
-pub use restore::Restored;
-pub use take::CopySource;
+pub use export::BackupSource;
+pub use format::{BackupItem, BackupReader, BackupWriter, NamespaceSummary, ShardSummary};
+pub use restore::RestoredNamespace;
 
 use crate::channel::Channel;
 use quorate_wire::CLIENT_BYTES_MAX;

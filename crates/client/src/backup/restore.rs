@@ -1,57 +1,57 @@
-//! Making namespaces of a backup.
+//! Restores namespaces from a backup.
 
 use super::client_of;
 use super::error::RestoreError;
-use super::format::{BackupItem, BackupReader, CopiedNamespace, hex};
+use super::format::{BackupItem, BackupReader, NamespaceSummary, hex};
 use crate::client::Client;
 use crate::error::CallError;
 use bytes::Bytes;
-use quorate_wire::v1::{self, copy_part::Part};
+use quorate_wire::v1::{self, backup_part::Part};
 use std::collections::BTreeMap;
 use tokio::io::AsyncRead;
 
 /// A namespace that was restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
-    /// Under this name.
+pub struct RestoredNamespace {
+    /// Name of the restored namespace.
     pub namespace: String,
-    /// What it was made of.
-    pub copied: CopiedNamespace,
+    /// The namespace in the backup that it was restored from.
+    pub source: NamespaceSummary,
 }
 
-/// A restore on its way.
-struct Restoring<'a> {
+/// A restore in progress.
+struct RestoreJob<'a> {
     client: &'a Client,
     token: Bytes,
-    /// Namespaces that are wanted, and what they are called then; empty: all, under their own names.
+    /// Maps names in the backup to target names. Empty: restore all namespaces under their own names.
     names: &'a BTreeMap<String, String>,
-    /// Namespaces that have begun: under these names, and what they are called in the backup.
-    begun: Vec<(String, String)>,
-    /// The namespace whose parts come now, if it is wanted: its name, the shard, and the number of the next part.
-    now: Option<(String, u32, u64)>,
+    /// Namespaces whose restore has started, as (target name, name in the backup).
+    started: Vec<(String, String)>,
+    /// The target name, shard and next part number of the namespace being read. `None` if that namespace is skipped.
+    current: Option<(String, u32, u64)>,
 }
 
 impl Client {
-    /// Makes namespaces of a backup. `names`: those that are wanted, and what they are to be called; when it is empty all are
-    /// restored under their own names. A namespace of that name must not be there, or be empty.
+    /// Restores namespaces from a backup. `names` maps the namespaces to restore to their target names. If it is empty,
+    /// all namespaces are restored under their own names. A target namespace must be empty or not exist.
     ///
-    /// They are closed (`NAMESPACE_RESTORING`) until the backup was read to its end, and hold by their own account what was
-    /// copied; then they are opened, one after the other. When something fails before that they are deleted again.
+    /// The namespaces are unavailable (`NAMESPACE_RESTORING`) until the entire backup has been read and their content
+    /// hashes match. They are then opened one by one. If an error occurs earlier, they are deleted.
     ///
     /// # Errors
-    /// [`RestoreError`]. After one of a call in the end, namespaces that were opened already stay.
+    /// [`RestoreError`]. If opening a namespace fails, the namespaces that were already opened remain.
     pub async fn restore<R: AsyncRead + Unpin>(
         &self,
         backup: &mut BackupReader<R>,
         names: &BTreeMap<String, String>,
         mut progress: impl FnMut(u64),
-    ) -> Result<Vec<Restored>, RestoreError> {
-        let token = self.draw_identity();
-        let mut restoring = Restoring { client: self, token, names, begun: Vec::new(), now: None };
-        match restoring.fill(backup, &mut progress).await {
+    ) -> Result<Vec<RestoredNamespace>, RestoreError> {
+        let token = self.random_identity();
+        let mut restoring = RestoreJob { client: self, token, names, started: Vec::new(), current: None };
+        match restoring.send_all_parts(backup, &mut progress).await {
             Ok(namespaces) => restoring.open(namespaces).await,
             Err(error) => {
-                restoring.give_up().await;
+                restoring.abort().await;
                 Err(error)
             }
         }
@@ -60,43 +60,39 @@ impl Client {
     async fn begin_restore(&self, namespace: &str, shards: u32, token: &Bytes) -> Result<(), CallError> {
         let request =
             v1::BeginRestoreRequest { namespace: namespace.to_owned(), shards, token: token.clone() };
-        let called = self
-            .call(request, |channel, request| async move { client_of(channel).begin_restore(request).await });
+        let called = self.call(request, async |channel, r| client_of(channel).begin_restore(r).await);
         called.await.result.map(drop)
     }
 
-    async fn put_part(&self, request: v1::PutPartRequest) -> Result<Bytes, CallError> {
-        let called =
-            self.call(request, |channel, request| async move { client_of(channel).put_part(request).await });
+    async fn restore_part(&self, request: v1::RestorePartRequest) -> Result<Bytes, CallError> {
+        let called = self.call(request, async |channel, r| client_of(channel).restore_part(r).await);
         called.await.result.map(|response| response.content_hash)
     }
 
     async fn end_restore(&self, namespace: &str, token: &Bytes) -> Result<(), CallError> {
         let request = v1::EndRestoreRequest { namespace: namespace.to_owned(), token: token.clone() };
-        let called = self
-            .call(request, |channel, request| async move { client_of(channel).end_restore(request).await });
-        called.await.result.map(drop)
+        self.call(request, async |channel, r| client_of(channel).end_restore(r).await).await.result.map(drop)
     }
 }
 
-impl Restoring<'_> {
-    async fn fill<R: AsyncRead + Unpin>(
+impl RestoreJob<'_> {
+    async fn send_all_parts<R: AsyncRead + Unpin>(
         &mut self,
         backup: &mut BackupReader<R>,
         progress: &mut impl FnMut(u64),
-    ) -> Result<Vec<CopiedNamespace>, RestoreError> {
+    ) -> Result<Vec<NamespaceSummary>, RestoreError> {
         let mut parts = 0;
         loop {
             match backup.next().await? {
                 BackupItem::Namespace { namespace, shards } => self.begin(namespace, shards).await?,
                 BackupItem::Part(part) => {
-                    self.put(part).await?;
+                    self.send_part(part).await?;
                     parts += 1;
                     progress(parts);
                 }
                 BackupItem::End(namespaces) => {
-                    let is_there = |name: &&String| namespaces.iter().any(|n| n.namespace == **name);
-                    if let Some(missing) = self.names.keys().find(|name| !is_there(name)) {
+                    let is_in_backup = |name: &&String| namespaces.iter().any(|n| n.namespace == **name);
+                    if let Some(missing) = self.names.keys().find(|name| !is_in_backup(name)) {
                         return Err(RestoreError::Missing(missing.clone()));
                     }
                     return Ok(namespaces);
@@ -110,37 +106,37 @@ impl Restoring<'_> {
             Some(name) => name.clone(),
             None if self.names.is_empty() => namespace.clone(),
             None => {
-                self.now = None;
+                self.current = None;
                 return Ok(());
             }
         };
         self.client.begin_restore(&name, shards, &self.token).await?;
-        self.begun.push((name.clone(), namespace));
-        self.now = Some((name, 0, 0));
+        self.started.push((name.clone(), namespace));
+        self.current = Some((name, 0, 0));
         Ok(())
     }
 
-    async fn put(&mut self, part: v1::CopyPart) -> Result<(), RestoreError> {
-        let Some((namespace, shard, number)) = self.now.as_mut() else { return Ok(()) };
-        if let Some(Part::Head(head)) = &part.part {
+    async fn send_part(&mut self, part: v1::BackupPart) -> Result<(), RestoreError> {
+        let Some((namespace, shard, number)) = self.current.as_mut() else { return Ok(()) };
+        if let Some(Part::Header(head)) = &part.part {
             (*shard, *number) = (head.shard, 0);
         }
         let copied = match &part.part {
-            Some(Part::End(end)) => Some(end.content_hash.clone()),
+            Some(Part::Trailer(end)) => Some(end.content_hash.clone()),
             _ => None,
         };
-        let request = v1::PutPartRequest {
+        let request = v1::RestorePartRequest {
             namespace: namespace.clone(),
             shard: *shard,
             token: self.token.clone(),
-            number: *number,
+            part_number: *number,
             part: Some(part),
         };
         *number += 1;
-        let restored = self.client.put_part(request).await?;
+        let restored = self.client.restore_part(request).await?;
         match copied.filter(|copied| *copied != restored) {
             None => Ok(()),
-            Some(copied) => Err(RestoreError::Differs {
+            Some(copied) => Err(RestoreError::HashMismatch {
                 namespace: namespace.clone(),
                 shard: *shard,
                 copied: hex(&copied),
@@ -149,22 +145,24 @@ impl Restoring<'_> {
         }
     }
 
-    async fn open(self, namespaces: Vec<CopiedNamespace>) -> Result<Vec<Restored>, RestoreError> {
+    async fn open(self, namespaces: Vec<NamespaceSummary>) -> Result<Vec<RestoredNamespace>, RestoreError> {
         let mut restored = Vec::new();
-        for (name, copied) in &self.begun {
+        for (name, copied) in &self.started {
             self.client.end_restore(name, &self.token).await?;
             let copied = namespaces.iter().find(|namespace| namespace.namespace == *copied);
-            restored
-                .extend(copied.map(|copied| Restored { namespace: name.clone(), copied: copied.clone() }));
+            restored.extend(
+                copied.map(|copied| RestoredNamespace { namespace: name.clone(), source: copied.clone() }),
+            );
         }
         Ok(restored)
     }
 
-    /// As well as can be: what is left says that it is being restored, and can be deleted.
-    async fn give_up(&self) {
-        for (name, _) in &self.begun {
+    /// Deletes the partially restored namespaces, best effort. A leftover namespace shows as restoring and can be
+    /// deleted later.
+    async fn abort(&self) {
+        for (name, _) in &self.started {
             if let Err(error) = self.client.delete_namespace(name).await {
-                tracing::warn!(namespace = name, %error, "what was restored in part is left: delete the namespace");
+                tracing::warn!(namespace = name, %error, "cannot delete the partially restored namespace: delete it manually");
             }
         }
     }

@@ -1,8 +1,8 @@
-//! Whether the node sends deliveries on a stream.
+//! Flow control: pauses and resumes deliveries to limit the size of the prefetch queue.
 //!
-//! The credit limits the number of leased messages, but not their size. Not reading the stream would not limit the size either,
-//! because the answers to settlements arrive behind the deliveries. So the client sends `Stop` when its queue holds too many bytes,
-//! and `SetCredit`, which resumes deliveries, when the application has taken half of them.
+//! The credit limits the number of leased messages, but not their size. The client cannot just stop reading the stream,
+//! because the responses to settlements queue behind the deliveries. So it sends `Stop` when its queue holds too many
+//! bytes. It sends `SetCredit`, which resumes deliveries, when the application has taken half of them.
 
 use super::prefetched::Fill;
 use quorate_wire::v1;
@@ -12,7 +12,7 @@ use quorate_wire::v1::consume_request::Request;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flow {
     Delivering,
-    /// `Stop` was sent. Deliveries that were already on their way still arrive.
+    /// `Stop` was sent. Deliveries that were already in flight still arrive.
     Stopping,
     /// The node has answered `Stop`.
     Stopped,

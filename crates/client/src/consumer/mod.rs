@@ -1,9 +1,12 @@
-//! Consuming: a handle that yields deliveries, and a task that keeps the consumer attached and sends settlements.
+//! [`Consumer`] and [`Delivery`]: the application's side of consuming.
+//!
+//! A delivered message is *leased* to the consumer until the application *settles* it (ack, nack, reject, release). For
+//! each shard, a background task (`driver`) keeps a stream attached, fills the prefetch queue and sends settlements.
 
 mod driver;
 mod flow;
 mod prefetched;
-mod settles;
+mod settlements;
 mod sources;
 
 use crate::client::Client;
@@ -13,7 +16,7 @@ use bytes::Bytes;
 use futures::Stream;
 use quorate_types::{Limits, Millis, Reason, Refusal};
 use quorate_wire::v1;
-use settles::{Pending, Settles};
+use settlements::{PendingSettlement, SettlementQueue};
 use sources::Source;
 pub(crate) use sources::start;
 use std::future::Future;
@@ -26,9 +29,10 @@ use tokio::sync::{Notify, oneshot, watch};
 
 /// Deliveries of a subscription, as a stream.
 ///
-/// When the connection breaks, the consumer attaches again through another node, with the same identity. Its unsettled messages
-/// are then redelivered at once, in order and with the next attempt number. Settling an earlier delivery fails with
-/// [`SettleError::Detached`] or [`SettleError::Stale`]. Prefetched messages of the broken connection are discarded.
+/// When the connection breaks, the consumer attaches again through another node, with the same identity. Its unsettled
+/// messages are then redelivered immediately, in order and with the next attempt number. Settling an earlier delivery
+/// fails with [`SettleError::Detached`] or [`SettleError::Stale`]. Prefetched messages of the broken connection are
+/// discarded.
 ///
 /// In a namespace with several shards the consumer attaches to each shard and merges their deliveries. Order is kept within a shard,
 /// and therefore for each key and each topic that is not spread. The shards share the credit, with at least 1 each.
@@ -42,73 +46,74 @@ use tokio::sync::{Notify, oneshot, watch};
 pub struct Consumer {
     /// Index of the source that is polled first, so that the shards take turns.
     next_source: usize,
-    /// In order of shards: one for each.
+    /// One source per shard, in shard order.
     sources: Vec<Source>,
-    /// An error was handed out: nothing comes after it.
+    /// A final error was returned, so the stream has ended.
     failed: bool,
 }
 
-/// How a consumer is attached.
+/// The state of a consumer's connection to one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attachment {
-    /// How many times it has attached, the present one included.
+    /// Number of successful attaches, including the current one.
     pub generation: u64,
-    /// Whether it is attached now, and not between two attachments.
+    /// False while the consumer is reconnecting.
     pub attached: bool,
-    /// The consumer's id in the cluster, for logs.
+    /// Cluster-wide ID of the consumer, for logging.
     pub consumer: String,
-    /// The node whose replica delivers.
+    /// ID of the node that delivers the messages.
     pub node: u64,
-    /// The credit, as granted when it attached. Of several shards this one's share.
+    /// The credit that the node granted on attach. With several shards, this shard's share.
     pub credit: u32,
-    /// The shard that it takes from.
+    /// The shard that this attachment consumes from.
     pub shard: u32,
 }
 
-/// What the handles and the task share.
+/// State of one shard that the consumer, its deliveries and the background task share.
 #[derive(Debug)]
 struct Shared {
     client: Client,
     subscription: String,
-    /// Who this consumer is, through all its connections: the cluster takes the former one's messages back when it
-    /// attaches again.
+    /// Identifies the consumer across reconnects, so that the cluster can requeue its messages when it attaches again.
     identity: Bytes,
-    settles: Mutex<Settles>,
-    /// There is something to settle, the credit was changed, or the consumer was closed.
-    asked: Notify,
+    settlements: Mutex<SettlementQueue>,
+    /// Wakes the task: a settlement is queued, the credit has changed, the queue has room, or the consumer was closed.
+    wake: Notify,
     /// The credit that the application wants on this shard; 0 for the node's default.
     credit: AtomicU32,
-    /// Deliveries that the caller took.
+    /// Number of deliveries that the application has taken.
     taken: AtomicU64,
 }
 
 impl Shared {
-    fn settles(&self) -> MutexGuard<'_, Settles> {
-        self.settles.lock().unwrap_or_else(PoisonError::into_inner)
+    fn settlements(&self) -> MutexGuard<'_, SettlementQueue> {
+        self.settlements.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the consumer is closed, whether something waits to be settled, and how many requests are unanswered.
-    fn look(&self) -> (bool, bool, usize) {
-        let settles = self.settles();
-        (settles.closed, settles.is_waiting(), settles.in_flight())
+    /// Returns whether the consumer is closed, whether settlements are queued, and the number of requests in flight.
+    fn status(&self) -> (bool, bool, usize) {
+        let settlements = self.settlements();
+        (settlements.closed, settlements.has_queued(), settlements.in_flight())
     }
 }
 
 impl Consumer {
-    /// The next delivery; `None` after an error, which is the last item, or after all that
-    /// [`crate::ConsumerOptions::messages_max`] asks for, once that is settled or the connection was lost. Cancel safe.
+    /// Returns the next delivery. Cancel safe.
+    ///
+    /// Returns `None` after a final error. It also returns `None` once [`crate::ConsumerOptions::messages_max`]
+    /// messages have been delivered, and either all are settled or the connection was lost.
     pub async fn next(&mut self) -> Option<Result<Delivery, ConsumeError>> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }
 
-    /// How it is attached to the (first) shard, now and when that changes.
+    /// Watches the attachment to the first shard.
     #[must_use]
     pub fn attachment(&self) -> watch::Receiver<Attachment> {
-        // There is always one: see `sources`.
+        // A consumer always has at least one source, so the fallback is never used.
         self.attachments().next().unwrap_or_else(|| watch::channel(Attachment::default()).1)
     }
 
-    /// The same for each shard, in their order.
+    /// Watches the attachment to each shard, in shard order.
     pub fn attachments(&self) -> impl Iterator<Item = watch::Receiver<Attachment>> {
         self.sources.iter().map(|source| source.attachment.clone())
     }
@@ -120,20 +125,20 @@ impl Consumer {
         let credit = credit.clamp(1, Limits::default().credit_max);
         if let Some(source) = self.sources.iter().find(|source| source.attachment.borrow().shard == shard) {
             source.shared.credit.store(credit, Ordering::Relaxed);
-            source.shared.asked.notify_one();
+            source.shared.wake.notify_one();
         }
     }
 
-    /// Detaches: what was asked to be settled is sent and answered first, what is held unsettled returns to the queue.
+    /// Sends pending settlements, waits for their results, and detaches. Unsettled messages are requeued.
     pub async fn close(mut self) {
-        self.shut();
+        self.begin_close();
         for source in &mut self.sources {
-            source.closed().await;
+            source.wait_closed().await;
         }
     }
 
-    fn shut(&self) {
-        self.sources.iter().for_each(Source::shut);
+    fn begin_close(&self) {
+        self.sources.iter().for_each(Source::begin_close);
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Delivery, ConsumeError>>> {
@@ -143,14 +148,14 @@ impl Consumer {
         let mut without_item = Poll::Ready(None);
         for index in (self.next_source..self.sources.len()).chain(0..self.next_source) {
             let source = &self.sources[index];
-            match source.prefetched.poll_next(cx, &source.shared.asked) {
+            match source.prefetched.poll_next(cx, &source.shared.wake) {
                 Poll::Ready(Some(item)) => {
                     source.shared.taken.fetch_add(item.is_ok().into(), Ordering::Relaxed);
                     self.next_source = index + 1;
                     if matches!(item, Err(ConsumeError::Refused(_))) {
                         // Continuing with only the other shards would leave messages out.
                         self.failed = true;
-                        self.shut();
+                        self.begin_close();
                     }
                     return Poll::Ready(Some(item));
                 }
@@ -170,19 +175,19 @@ impl Stream for Consumer {
     }
 }
 
-/// A message leased to this consumer. Settle it; dropped unsettled, it stays leased until its lease times out or the consumer
-/// detaches.
+/// A message that is leased to this consumer and must be settled. If it is dropped unsettled, it stays leased until the
+/// lease times out or the consumer detaches.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// Its position in the subscription.
+    /// Position of the message in the subscription.
     pub position: u64,
-    /// Which attempt to process it this is, from 1.
+    /// The delivery attempt, counted from 1.
     pub attempt: u32,
-    /// Its topic.
+    /// The topic that the message belongs to.
     pub topic: Arc<str>,
-    /// Its offset there.
+    /// Offset of the message in its topic.
     pub offset: u64,
-    /// When it was stored.
+    /// When the message was stored.
     pub timestamp: Millis,
     /// The message.
     pub message: Message,
@@ -192,37 +197,39 @@ pub struct Delivery {
 #[derive(Clone, Debug)]
 struct Lease {
     generation: u64,
-    /// Of the attach that received the message.
+    /// Epoch of the attach that received the message.
     epoch: u64,
     shared: Arc<Shared>,
 }
 
 impl Delivery {
-    /// Processed. Final once the returned future says so; it need not be awaited for the settle to happen.
-    pub fn ack(&self) -> Settling {
+    /// Marks the message as processed. The ack is final once the future resolves to `Ok`. It is sent even if the future
+    /// is dropped.
+    pub fn ack(&self) -> SettleFuture {
         self.settle(v1::Verdict::Ack, None)
     }
 
-    /// Replies to the request that this message is: see [`Client::reply`]. It is still to be settled.
+    /// Replies to this message, which must be a request. You still have to settle the delivery.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Client::reply`].
     pub async fn reply(&self, reply: Message) -> Result<(), CallError> {
         self.lease.shared.client.reply(&self.message, reply).await
     }
 
-    /// Not processed: delivered again, at its old place, after the subscription's backoff if it has one. When this was the
-    /// last attempt that the subscription allows, it is given up as with [`Self::reject`].
-    pub fn nack(&self) -> Settling {
+    /// Reports that processing failed. The message is requeued at its original position and redelivered after the
+    /// subscription's backoff. If this was its last attempt, it becomes a dead letter, as with [`Self::reject`].
+    pub fn nack(&self) -> SettleFuture {
         self.settle(v1::Verdict::Nack, None)
     }
 
-    /// As [`Self::nack`], but it waits so long, whatever the backoff: at most 7 days, in whole milliseconds. Longer is refused.
-    pub fn nack_after(&self, delay: Duration) -> Settling {
+    /// Like [`Self::nack`], but overrides the backoff with `delay`, in whole milliseconds. A delay above 7 days is
+    /// refused.
+    pub fn nack_after(&self, delay: Duration) -> SettleFuture {
         if delay > Limits::NACK_DELAY_MAX {
-            // Not by the node, which would refuse with it all that is settled at the same time.
-            return Settling::refused(format!(
-                "the nack asks for a delay of {} ms; the limit is {} (7 days): ask for less",
+            // Checked here because the node would refuse all other settlements of the same request too.
+            return SettleFuture::refused(format!(
+                "nack delay {} ms exceeds the maximum of {} ms (7 days)",
                 delay.as_millis(),
                 Limits::NACK_DELAY_MAX.as_millis()
             ));
@@ -230,80 +237,81 @@ impl Delivery {
         self.settle(v1::Verdict::Nack, Some(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)))
     }
 
-    /// The message cannot be processed and becomes a dead letter.
-    pub fn reject(&self) -> Settling {
+    /// Reports that the message can never be processed. It becomes a dead letter.
+    pub fn reject(&self) -> SettleFuture {
         self.settle(v1::Verdict::Reject, None)
     }
 
-    /// Returns a message whose processing has not begun. It is ready again at once, and the attempt does not count.
-    pub fn release(&self) -> Settling {
+    /// Requeues a message whose processing has not started. It is ready again immediately, and the attempt does not
+    /// count.
+    pub fn release(&self) -> SettleFuture {
         self.settle(v1::Verdict::Release, None)
     }
 
-    /// Not processed yet: its lease goes on, for a whole lease timeout from now. Settle it later.
-    pub fn extend(&self) -> Settling {
+    /// Extends the lease to a full lease timeout from now. You still have to settle the delivery.
+    pub fn extend(&self) -> SettleFuture {
         self.settle(v1::Verdict::Extend, None)
     }
 
-    /// The shard on which it lies; 0 where there is one.
+    /// The shard that the message is stored on. 0 if the namespace has only one.
     #[must_use]
     pub fn shard(&self) -> u32 {
         self.lease.shared.client.shard().unwrap_or_default()
     }
 
     /// The subscription, the identity of its consumer, and the epoch of that consumer's attach.
-    pub(crate) fn holder(&self) -> (String, Bytes, u64) {
+    pub(crate) fn lease_holder(&self) -> (String, Bytes, u64) {
         let shared = &self.lease.shared;
         (shared.subscription.clone(), shared.identity.clone(), self.lease.epoch)
     }
 
-    fn settle(&self, verdict: v1::Verdict, delay_ms: Option<u64>) -> Settling {
-        let (told, settled) = oneshot::channel();
-        self.enqueue(verdict, delay_ms, Some(told));
-        Settling(settled)
+    fn settle(&self, verdict: v1::Verdict, delay_ms: Option<u64>) -> SettleFuture {
+        let (result_sender, settled) = oneshot::channel();
+        self.enqueue(verdict, delay_ms, Some(result_sender));
+        SettleFuture(settled)
     }
 
-    /// Passes a settlement to the task. `told` receives the outcome.
+    /// Queues a settlement for the background task. `result_sender` receives the outcome.
     fn enqueue(
         &self,
         verdict: v1::Verdict,
         delay_ms: Option<u64>,
-        told: Option<oneshot::Sender<Result<(), SettleError>>>,
+        result_sender: Option<oneshot::Sender<Result<(), SettleError>>>,
     ) {
-        let pending = Pending {
+        let pending = PendingSettlement {
             generation: self.lease.generation,
             position: self.position,
             attempt: self.attempt,
             verdict,
             delay_ms,
             retried: false,
-            told,
+            result_sender,
         };
-        let first = self.lease.shared.settles().ask(pending);
-        if first {
-            self.lease.shared.asked.notify_one();
+        let was_empty = self.lease.shared.settlements().push(pending);
+        if was_empty {
+            self.lease.shared.wake.notify_one();
         }
     }
 }
 
-/// Resolves when the settle is durable, or known not to be. May be dropped: it is sent all the same.
+/// Resolves when a settlement is durable or has failed. Dropping the future does not cancel the settlement.
 #[derive(Debug)]
-pub struct Settling(oneshot::Receiver<Result<(), SettleError>>);
+pub struct SettleFuture(oneshot::Receiver<Result<(), SettleError>>);
 
-impl Settling {
+impl SettleFuture {
     fn refused(text: String) -> Self {
-        let (told, settled) = oneshot::channel();
-        let _ = told.send(Err(SettleError::Refused(Refusal::new(Reason::InvalidArgument, text))));
+        let (result_sender, settled) = oneshot::channel();
+        let _ = result_sender.send(Err(SettleError::Refused(Refusal::new(Reason::InvalidArgument, text))));
         Self(settled)
     }
 }
 
-impl Future for Settling {
+impl Future for SettleFuture {
     type Output = Result<(), SettleError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answered = ready!(Pin::new(&mut self.0).poll(cx));
-        // The task is gone with its runtime: nobody knows how far it came.
-        Poll::Ready(answered.unwrap_or(Err(SettleError::Detached { sent: true })))
+        let result = ready!(Pin::new(&mut self.0).poll(cx));
+        // The task was dropped with its runtime, so the outcome is unknown.
+        Poll::Ready(result.unwrap_or(Err(SettleError::Detached { sent: true })))
     }
 }

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 /// Leases of prefetched messages are extended after a quarter of their timeout, so the application has at least three quarters.
 const EXTENSIONS_PER_TIMEOUT: u32 = 4;
-/// The cluster leases at most the credit, but leases also end without the consumer: by a timeout or a backlog limit. The queue has
-/// room for as many ended leases again.
+/// The cluster leases at most the credit, but a timeout or a backlog limit can end leases whose messages are still
+/// queued here. The queue therefore has room for twice the credit.
 const CAPACITY_PER_CREDIT: usize = 2;
 
 type Item = Result<Delivery, ConsumeError>;
@@ -30,7 +30,7 @@ pub(super) enum Fill {
 
 /// The queue between a consumer's task and its handle, in order of arrival.
 #[derive(Clone, Debug)]
-pub(super) struct Prefetched(Arc<Mutex<State>>);
+pub(super) struct PrefetchQueue(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct Entry {
@@ -48,15 +48,15 @@ struct State {
     bytes: usize,
     bytes_max: usize,
     credit: usize,
-    /// The node sends a limited number of messages, so a delivery that is released would not be replaced.
-    is_counted: bool,
+    /// `messages_max` is set, so the node would not replace a released delivery.
+    has_message_limit: bool,
     /// Zero if the node did not report it.
     lease_timeout: Duration,
     ended: bool,
     reader: Option<Waker>,
 }
 
-impl Prefetched {
+impl PrefetchQueue {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self(Arc::new(Mutex::new(State { bytes_max, ..State::default() })))
     }
@@ -66,9 +66,9 @@ impl Prefetched {
     }
 
     /// Sets the limits of the current attachment.
-    pub(super) fn set_limits(&self, credit: u32, is_counted: bool) {
+    pub(super) fn set_limits(&self, credit: u32, has_message_limit: bool) {
         let mut state = self.state();
-        (state.credit, state.is_counted) = (credit.max(1) as usize, is_counted);
+        (state.credit, state.has_message_limit) = (credit.max(1) as usize, has_message_limit);
     }
 
     /// The credit that is in effect on the current attachment.
@@ -93,15 +93,15 @@ impl Prefetched {
         state.lease_timeout = lease_timeout;
         state.bytes += items.iter().map(|(_, bytes)| bytes).sum::<usize>();
         state.items.extend(items.into_iter().map(|(item, bytes)| Entry { item, bytes, since: now }));
-        if !state.is_counted {
+        if !state.has_message_limit {
             let capacity = state.credit * CAPACITY_PER_CREDIT;
             state.release_beyond(capacity);
         }
         wake(state);
     }
 
-    /// Returns all deliveries to the subscription without using up an attempt. After a detach they are only dropped. Returns
-    /// false if the queue was empty.
+    /// Releases all deliveries, which requeues them without using up an attempt. After a detach they are only dropped.
+    /// Returns false if the queue was empty.
     pub(super) fn release_all(&self) -> bool {
         let mut state = self.state();
         let had_items = !state.items.is_empty();
@@ -118,7 +118,8 @@ impl Prefetched {
 
     /// Takes the oldest item. `None` after the end. Notifies `task` when the queue has room again.
     ///
-    /// Leases are extended here and not by a timer, so that the messages of an application that hangs go to other consumers.
+    /// Leases are extended here and not by a timer, so that the messages of a hung application are redelivered to other
+    /// consumers.
     pub(super) fn poll_next(&self, cx: &Context<'_>, task: &Notify) -> Poll<Option<Item>> {
         let mut state = self.state();
         state.extend_leases_if_due();

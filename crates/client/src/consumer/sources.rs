@@ -1,7 +1,7 @@
-//! The shards from which a consumer takes: one attached stream for each.
+//! Attaches a consumer to its shards. A [`Source`] is the consumer's handle to the stream of one shard.
 
-use super::prefetched::Prefetched;
-use super::{Attachment, Consumer, Settles, Shared, driver};
+use super::prefetched::PrefetchQueue;
+use super::{Attachment, Consumer, SettlementQueue, Shared, driver};
 use crate::client::Client;
 use crate::error::{CallError, ConsumeError};
 use crate::options::ConsumerOptions;
@@ -17,22 +17,22 @@ const CREDIT_DEFAULT: u32 = 1_000;
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) attachment: watch::Receiver<Attachment>,
-    pub(super) prefetched: Prefetched,
+    pub(super) prefetched: PrefetchQueue,
     pub(super) shared: Arc<Shared>,
     closed: Option<oneshot::Receiver<()>>,
 }
 
 impl Source {
     /// Ends deliveries. Pending settlements are still sent.
-    pub(super) fn shut(&self) {
-        self.shared.settles().closed = true;
-        self.shared.asked.notify_one();
+    pub(super) fn begin_close(&self) {
+        self.shared.settlements().closed = true;
+        self.shared.wake.notify_one();
     }
 
-    /// Waits until the task has detached, after [`Self::shut`].
-    pub(super) async fn closed(&mut self) {
+    /// Waits until the task has detached, after [`Self::begin_close`].
+    pub(super) async fn wait_closed(&mut self) {
         if let Some(closed) = self.closed.take() {
-            // An error means that the task is gone already.
+            // An error means that the task has already ended.
             let _ = closed.await;
         }
     }
@@ -41,7 +41,7 @@ impl Source {
 /// Also detaches the first shards of a consumer whose start was cancelled before it had attached to all.
 impl Drop for Source {
     fn drop(&mut self) {
-        self.shut();
+        self.begin_close();
     }
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn start(
     subscription: &str,
     options: ConsumerOptions,
 ) -> Result<Consumer, ConsumeError> {
-    if client.seems_alone() {
+    if client.may_be_single_shard() {
         match attach(vec![client.clone()], subscription, &options).await {
             // The namespace has several shards.
             Err(ConsumeError::Refused(refusal))
@@ -59,7 +59,7 @@ pub(crate) async fn start(
             attached => return attached,
         }
     }
-    let clients = client.each_shard().await.map_err(|error| match error {
+    let clients = client.shard_clients().await.map_err(|error| match error {
         CallError::Refused(refusal) => ConsumeError::Refused(refusal),
         CallError::TimedOut { after, last, .. } => ConsumeError::TimedOut { after, last },
     })?;
@@ -72,17 +72,17 @@ async fn attach(
     subscription: &str,
     options: &ConsumerOptions,
 ) -> Result<Consumer, ConsumeError> {
-    let shares = shares(options.credit, clients.len());
+    let shares = split_credit(options.credit, clients.len());
     let prefetch_bytes = options.prefetch_bytes / clients.len().max(1);
     let mut sources: Vec<Source> = Vec::with_capacity(clients.len());
     for (client, credit) in clients.into_iter().zip(shares) {
         let options = ConsumerOptions { credit, prefetch_bytes, ..options.clone() };
-        match source(client, subscription, options).await {
+        match attach_shard(client, subscription, options).await {
             Ok(source) => sources.push(source),
             Err(error) => {
-                sources.iter().for_each(Source::shut);
+                sources.iter().for_each(Source::begin_close);
                 for source in &mut sources {
-                    source.closed().await;
+                    source.wait_closed().await;
                 }
                 return Err(error);
             }
@@ -91,7 +91,7 @@ async fn attach(
     Ok(Consumer { next_source: 0, sources, failed: false })
 }
 
-async fn source(
+async fn attach_shard(
     client: Client,
     subscription: &str,
     options: ConsumerOptions,
@@ -99,22 +99,22 @@ async fn source(
     let shared = Arc::new(Shared {
         client: client.clone(),
         subscription: subscription.to_owned(),
-        identity: client.draw_identity(),
-        settles: Mutex::new(Settles::default()),
-        asked: Notify::new(),
+        identity: client.random_identity(),
+        settlements: Mutex::new(SettlementQueue::default()),
+        wake: Notify::new(),
         credit: AtomicU32::new(options.credit),
         taken: AtomicU64::new(0),
     });
     let (closing, closed) = oneshot::channel();
-    let prefetched = Prefetched::new(options.prefetch_bytes);
+    let prefetched = PrefetchQueue::new(options.prefetch_bytes);
     let parts =
-        driver::Parts { client, options, shared: Arc::clone(&shared), prefetched: prefetched.clone() };
+        driver::DriverInputs { client, options, shared: Arc::clone(&shared), prefetched: prefetched.clone() };
     let attachment = driver::attach_first(parts, closing).await?;
     Ok(Source { attachment, prefetched, shared, closed: Some(closed) })
 }
 
 /// Divides a credit among shards. Credit that one shard does not use is not moved to another.
-fn shares(credit: u32, shards: usize) -> Vec<u32> {
+fn split_credit(credit: u32, shards: usize) -> Vec<u32> {
     if shards < 2 {
         return vec![credit];
     }
@@ -128,11 +128,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_credit_is_shared_out_and_each_shard_has_some() {
-        assert_eq!(shares(1_000, 1), [1_000]);
-        assert_eq!(shares(0, 1), [0]);
-        assert_eq!(shares(10, 4), [3, 3, 2, 2]);
-        assert_eq!(shares(1, 3), [1, 1, 1]);
-        assert_eq!(shares(0, 4), [250; 4]);
+    fn credit_is_split_and_each_shard_gets_at_least_one() {
+        assert_eq!(split_credit(1_000, 1), [1_000]);
+        assert_eq!(split_credit(0, 1), [0]);
+        assert_eq!(split_credit(10, 4), [3, 3, 2, 2]);
+        assert_eq!(split_credit(1, 3), [1, 1, 1]);
+        assert_eq!(split_credit(0, 4), [250; 4]);
     }
 }

@@ -1,7 +1,10 @@
-//! The messages of one request, and who waits for what becomes of them.
+//! A batch: the messages of one publish request, and the callers that wait for their results.
+//!
+//! The publisher's *window* limits the number and size of unconfirmed messages. Methods that remove messages
+//! return the window capacity that the messages held, as [`Permits`] for the caller to release.
 
-use super::told::{Told, Untold};
-use super::{Encoded, Room};
+use super::flush::{FlushTracker, PendingConfirm};
+use super::{Encoded, Permits};
 use crate::error::PublishError;
 use crate::message::Receipt;
 use bytes::BytesMut;
@@ -13,71 +16,72 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Messages of one request. Well under the 10,000 that a shard takes, and enough to make the cost of a request vanish.
+/// Maximum messages per request. Well below a shard's limit of 10,000, but enough to amortize the cost of a request.
 pub(super) const BATCH_MESSAGES_MAX: usize = 1_000;
-/// Bytes of one request's messages. Four of them make the largest entry.
+/// Maximum size of a request's messages: a quarter of the largest log entry.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
-/// A message from this size on is a request of its own: what goes to one topic is refused as a whole, and who is
-/// refused for its size should not take others along.
-pub(super) const ALONE_BYTES: usize = 64 << 10;
-/// A request of less costs more than what it carries.
+/// A message of at least this size gets its own request. Messages to one topic are refused together, so an oversized
+/// message would otherwise make others fail.
+pub(super) const SEPARATE_REQUEST_BYTES: usize = 64 << 10;
+/// Below this size, the overhead of a request outweighs its content.
 pub(super) const SMALL_BYTES: usize = 32 << 10;
-/// Small messages are encoded into shared pieces of memory of this size.
+/// Size of the shared buffers that small messages are encoded into.
 const ARENA_BYTES: usize = 64 << 10;
 
-/// Who waits for the answer about one message, or several that were handed over together.
+/// A caller that waits for the result of the messages of one publish call.
 #[derive(Debug)]
 pub(super) struct Waiter {
+    /// Number of messages.
     pub(super) count: u32,
-    /// Bytes of the window that it holds.
+    /// Bytes of window capacity that the messages hold.
     pub(super) weight: u32,
     pub(super) deadline: Instant,
-    /// `None` once told.
-    pub(super) confirm: Option<Confirm>,
-    /// Set while it is in line and not told.
-    untold: Option<Untold>,
+    /// `None` once the result has been sent.
+    pub(super) confirm: Option<ConfirmSender>,
+    /// Set from queueing until completion, so that flushes wait for this result.
+    pending: Option<PendingConfirm>,
 }
 
-/// How it is told.
+/// The channel on which a waiter receives its result.
 #[derive(Debug)]
-pub(super) enum Confirm {
-    /// The receipt of its messages.
+pub(super) enum ConfirmSender {
+    /// Receives the receipt of the waiter's messages.
     Messages(oneshot::Sender<Result<Receipt, PublishError>>),
-    /// A receipt for each run of a commit.
+    /// Receives one receipt for each [`Run`] of a commit.
     Commit(oneshot::Sender<Result<Vec<Receipt>, PublishError>>),
 }
 
 impl Waiter {
-    /// For the answer about `count` messages, which hold `weight` bytes of the window.
-    pub(super) fn new(count: u32, weight: u32, deadline: Instant, confirm: Confirm) -> Self {
-        Self { count, weight, deadline, confirm: Some(confirm), untold: None }
+    /// Creates a waiter for `count` messages that hold `weight` bytes of the window.
+    pub(super) fn new(count: u32, weight: u32, deadline: Instant, confirm: ConfirmSender) -> Self {
+        Self { count, weight, deadline, confirm: Some(confirm), pending: None }
     }
 
-    /// From here on it waits.
-    pub(super) fn in_line(self, told: &Arc<Told>) -> Self {
-        Self { untold: Some(Untold::new(told)), ..self }
+    /// Registers the waiter, so that later flushes wait for it.
+    pub(super) fn register(self, tracker: &Arc<FlushTracker>) -> Self {
+        Self { pending: Some(PendingConfirm::new(tracker)), ..self }
     }
 
-    /// Who dropped the confirmation does not want to know.
-    pub(super) fn tell(&mut self, outcome: Result<Receipt, PublishError>) {
+    /// Sends the result. Does nothing if it was already sent, or if the caller has dropped the confirmation.
+    pub(super) fn complete(&mut self, outcome: Result<Receipt, PublishError>) {
         match self.confirm.take() {
-            Some(Confirm::Messages(confirm)) => drop(confirm.send(outcome)),
-            Some(Confirm::Commit(confirm)) => drop(confirm.send(outcome.map(|receipt| vec![receipt]))),
+            Some(ConfirmSender::Messages(confirm)) => drop(confirm.send(outcome)),
+            Some(ConfirmSender::Commit(confirm)) => drop(confirm.send(outcome.map(|receipt| vec![receipt]))),
             None => {}
         }
-        self.untold = None;
+        self.pending = None;
     }
 }
 
-/// Consecutive messages of a batch that go to the same topic: they are stored together, or refused together.
+/// Consecutive messages of a batch for the same topic. They are stored or refused together.
 #[derive(Debug)]
 struct Run {
-    /// Its name as it is sent.
+    /// The encoded topic name.
     topic: Encoded,
-    /// How many, at least 1.
+    /// Number of messages, at least 1.
     messages: usize,
-    /// One of them has an id, by which its topic may know it: nothing else is stored or refused with it.
-    identified: bool,
+    /// A message has an ID and may be a duplicate, so no other message can join this run.
+    has_id: bool,
 }
 
 /// The messages of one request.
@@ -85,54 +89,55 @@ struct Run {
 pub(super) struct Batch {
     pub(super) messages: Vec<Encoded>,
     pub(super) waiters: Vec<Waiter>,
-    /// The topics of `messages` and of `waiters`, each of which waits for messages of one run.
+    /// The topics of `messages`, in order. The messages of one waiter are in one run.
     runs: VecDeque<Run>,
     bytes: usize,
-    alone: bool,
-    /// Makes one step of it.
+    /// No further publish call may join the batch.
+    is_sealed: bool,
+    /// Set if the batch is a commit, which publishes and settles messages atomically.
     commit: Option<v1::Commit>,
-    /// Its number, where the caller has given it one: it is sent under this one, and in no case left out.
+    /// A producer's sequence number. A batch that has one is always sent, to avoid a gap.
     pub(super) sequence: Option<u64>,
-    /// What is for no subscription is refused: what was handed over together by itself, so that it takes nothing else along.
+    /// Refuse messages that match no subscription. Each publish call then has its own run, so that it fails alone.
     mandatory: bool,
 }
 
 impl Batch {
-    /// One that takes messages until it is full.
+    /// Creates an empty batch that accepts messages until it is full.
     pub(super) fn new(mandatory: bool) -> Self {
         Self { mandatory, ..Self::default() }
     }
 
-    /// One that nothing is added to later.
-    pub(super) fn alone(waiter: Waiter, sequence: Option<u64>, mandatory: bool) -> Self {
-        Self { waiters: vec![waiter], alone: true, sequence, ..Self::new(mandatory) }
+    /// Creates a batch for a single waiter, which no other messages can join.
+    pub(super) fn sealed(waiter: Waiter, sequence: Option<u64>, mandatory: bool) -> Self {
+        Self { waiters: vec![waiter], is_sealed: true, sequence, ..Self::new(mandatory) }
     }
 
-    /// Its messages and what `commit` settles are one step.
-    pub(super) fn committing(self, commit: v1::Commit) -> Self {
+    /// Makes the batch a commit: its messages and the settlements are applied atomically.
+    pub(super) fn with_commit(self, commit: v1::Commit) -> Self {
         Self { commit: Some(commit), ..self }
     }
 
-    /// Whether it can grow no more.
+    /// Whether the batch can no longer grow.
     pub(super) fn is_full(&self) -> bool {
-        self.alone || self.messages.len() >= BATCH_MESSAGES_MAX
+        self.is_sealed || self.messages.len() >= BATCH_MESSAGES_MAX
     }
 
-    /// Whether a request would cost more than what it carries.
+    /// Whether the overhead of a request would outweigh the batch's content.
     pub(super) fn is_small(&self) -> bool {
         self.bytes < SMALL_BYTES
     }
 
-    /// Whether there is room for messages that are handed over together.
-    pub(super) fn takes(&self, topic: &str, count: usize, bytes: usize) -> bool {
-        let names = if self.goes_on(topic) { 0 } else { topic.len() };
-        !self.alone
-            && !is_alone(count, bytes)
+    /// Whether the messages of one publish call fit into the batch.
+    pub(super) fn has_room_for(&self, topic: &str, count: usize, bytes: usize) -> bool {
+        let names = if self.continues_last_run(topic) { 0 } else { topic.len() };
+        !self.is_sealed
+            && !needs_separate_request(count, bytes)
             && self.messages.len() + count <= BATCH_MESSAGES_MAX
             && self.bytes + bytes + names <= BATCH_BYTES_MAX
     }
 
-    /// Adds messages that were handed over together, and who waits for them.
+    /// Adds the messages of one publish call, and their waiter.
     pub(super) fn put(
         &mut self,
         topic: &str,
@@ -141,35 +146,35 @@ impl Batch {
         waiter: Waiter,
         arena: &mut BytesMut,
     ) {
-        self.alone = is_alone(messages.len(), bytes);
+        self.is_sealed = needs_separate_request(messages.len(), bytes);
         self.bytes += bytes;
         self.waiters.push(waiter);
         self.add(topic, messages, arena);
     }
 
-    /// Adds messages for which somebody waits already.
+    /// Adds messages whose waiter is already in the batch.
     pub(super) fn add(&mut self, topic: &str, messages: &[v1::Message], arena: &mut BytesMut) {
-        let identified = messages.iter().any(|message| !message.message_id.is_empty());
-        let goes_on = !identified && self.goes_on(topic);
+        let has_id = messages.iter().any(|message| !message.message_id.is_empty());
+        let continues_last_run = !has_id && self.continues_last_run(topic);
         match self.runs.back_mut() {
-            Some(run) if goes_on => run.messages += messages.len(),
+            Some(run) if continues_last_run => run.messages += messages.len(),
             _ => {
                 self.bytes += topic.len();
                 let topic = encoded_topic(arena, topic);
-                self.runs.push_back(Run { topic, messages: messages.len(), identified });
+                self.runs.push_back(Run { topic, messages: messages.len(), has_id });
             }
         }
         self.messages.extend(messages.iter().map(|message| encode(arena, message)));
     }
 
-    /// Whether messages to this topic are stored or refused with those before them.
-    fn goes_on(&self, topic: &str) -> bool {
+    /// Whether messages to `topic` can join the last run.
+    fn continues_last_run(&self, topic: &str) -> bool {
         let together = !self.mandatory || self.commit.is_some();
-        together && self.runs.back().is_some_and(|run| run.topic == topic && !run.identified)
+        together && self.runs.back().is_some_and(|run| run.topic == topic && !run.has_id)
     }
 
-    /// How many outcomes the request has: one at least.
-    pub(super) fn outcomes(&self) -> usize {
+    /// Number of outcomes that the response must have: at least 1.
+    pub(super) fn outcome_count(&self) -> usize {
         self.runs.len().max(1)
     }
 
@@ -177,7 +182,7 @@ impl Batch {
         self.runs.front().map(|run| run.topic.clone())
     }
 
-    /// What is sent, but for its place in the session.
+    /// Builds the request, without namespace, session and sequence number.
     pub(super) fn request(&self) -> v1::PublishRequest {
         let mut rest = self.messages.as_slice();
         let mandatory = self.mandatory;
@@ -193,22 +198,23 @@ impl Batch {
             topic: String::from_utf8_lossy(&first.topic).into_owned(),
             messages: first.messages,
             mandatory,
-            more: runs.collect(),
+            extra_topics: runs.collect(),
             ..Default::default()
         }
     }
 
-    /// Takes out the messages whose time is over, tells so, and says what room becomes free. Deadlines are in order.
-    pub(super) fn expire(&mut self, now: Instant, error: &PublishError) -> Room {
+    /// Fails and removes the messages that have timed out, and returns their window capacity. Waiters are in deadline
+    /// order.
+    pub(super) fn expire(&mut self, now: Instant, error: &PublishError) -> Permits {
         let expired = self.waiters.iter().take_while(|w| w.deadline <= now).count();
-        let freed = room_of(&self.waiters[..expired]);
-        self.waiters.drain(..expired).for_each(|mut waiter| waiter.tell(Err(error.clone())));
+        let freed = permits_of(&self.waiters[..expired]);
+        self.waiters.drain(..expired).for_each(|mut waiter| waiter.complete(Err(error.clone())));
         self.messages.drain(..freed.messages.min(self.messages.len()));
-        let mut gone = freed.messages;
+        let mut remaining = freed.messages;
         while let Some(run) = self.runs.front_mut() {
-            let of_run = gone.min(run.messages);
+            let of_run = remaining.min(run.messages);
             run.messages -= of_run;
-            gone -= of_run;
+            remaining -= of_run;
             if run.messages > 0 {
                 break;
             }
@@ -217,62 +223,65 @@ impl Batch {
         freed
     }
 
-    /// Tells those whose time is over; their messages stay. Deadlines are in order.
-    pub(super) fn tell_late(&mut self, now: Instant, error: &PublishError) {
+    /// Fails the waiters that have timed out, but keeps their messages. Waiters are in deadline order.
+    pub(super) fn fail_timed_out(&mut self, now: Instant, error: &PublishError) {
         for waiter in self.waiters.iter_mut().take_while(|w| w.deadline <= now) {
-            waiter.tell(Err(error.clone()));
+            waiter.complete(Err(error.clone()));
         }
     }
 
-    /// Tells every waiter what became of its messages, by topic, and says what room becomes free.
-    pub(super) fn tell_each(
+    /// Sends each waiter the outcome of its run, and returns the batch's window capacity.
+    pub(super) fn complete_each(
         mut self,
         outcomes: impl IntoIterator<Item = Result<v1::Receipt, PublishError>>,
-    ) -> Room {
+    ) -> Permits {
         if self.commit.is_some() {
-            return self.tell_commit(outcomes);
+            return self.complete_commit(outcomes);
         }
         let mut waiters = self.waiters.iter_mut();
         for (run, outcome) in self.runs.iter().zip(outcomes) {
-            let mut told = 0;
-            while told < run.messages as u64
+            let mut completed = 0;
+            while completed < run.messages as u64
                 && let Some(waiter) = waiters.next()
             {
-                waiter.tell(match &outcome {
-                    Ok(receipt) => Ok(receipt_of(receipt, told, waiter.count)),
+                waiter.complete(match &outcome {
+                    Ok(receipt) => Ok(receipt_of(receipt, completed, waiter.count)),
                     Err(error) => Err(error.clone()),
                 });
-                told += u64::from(waiter.count);
+                completed += u64::from(waiter.count);
             }
         }
-        room_of(&self.waiters)
+        permits_of(&self.waiters)
     }
 
-    /// A commit has one waiter, and was done wholly.
-    fn tell_commit(mut self, outcomes: impl IntoIterator<Item = Result<v1::Receipt, PublishError>>) -> Room {
+    /// Sends all receipts of a commit to its single waiter.
+    fn complete_commit(
+        mut self,
+        outcomes: impl IntoIterator<Item = Result<v1::Receipt, PublishError>>,
+    ) -> Permits {
         let receipt = |receipt: v1::Receipt| receipt_of(&receipt, 0, receipt.count);
         let receipts = outcomes.into_iter().map(|outcome| outcome.map(receipt)).collect();
         if let Some(waiter) = self.waiters.first_mut()
-            && let Some(Confirm::Commit(confirm)) = waiter.confirm.take()
+            && let Some(ConfirmSender::Commit(confirm)) = waiter.confirm.take()
         {
-            // Who dropped the confirmation does not want to know.
+            // The caller may have dropped the confirmation.
             drop(confirm.send(receipts));
         }
-        room_of(&self.waiters)
+        permits_of(&self.waiters)
     }
 
-    /// Tells every waiter the same, and says what room becomes free.
-    pub(super) fn tell_all(mut self, error: &PublishError) -> Room {
-        self.waiters.iter_mut().for_each(|waiter| waiter.tell(Err(error.clone())));
-        room_of(&self.waiters)
+    /// Fails all waiters with the same error, and returns the batch's window capacity.
+    pub(super) fn fail_all(mut self, error: &PublishError) -> Permits {
+        self.waiters.iter_mut().for_each(|waiter| waiter.complete(Err(error.clone())));
+        permits_of(&self.waiters)
     }
 }
 
-fn is_alone(messages: usize, bytes: usize) -> bool {
-    messages == 1 && bytes >= ALONE_BYTES
+fn needs_separate_request(messages: usize, bytes: usize) -> bool {
+    messages == 1 && bytes >= SEPARATE_REQUEST_BYTES
 }
 
-/// The receipt of `count` messages of a request, behind the first `after`.
+/// Extracts the receipt of `count` messages from the receipt of their run, skipping the first `after` messages.
 fn receipt_of(receipt: &v1::Receipt, after: u64, count: u32) -> Receipt {
     let end = after.saturating_add(u64::from(count));
     let overlap = |range: &v1::MessageRange| {
@@ -290,14 +299,14 @@ fn receipt_of(receipt: &v1::Receipt, after: u64, count: u32) -> Receipt {
     }
 }
 
-fn room_of(waiters: &[Waiter]) -> Room {
-    waiters.iter().fold(Room::default(), |room, w| Room {
-        messages: room.messages + w.count as usize,
-        bytes: room.bytes + w.weight as usize,
+fn permits_of(waiters: &[Waiter]) -> Permits {
+    waiters.iter().fold(Permits::default(), |permits, w| Permits {
+        messages: permits.messages + w.count as usize,
+        bytes: permits.bytes + w.weight as usize,
     })
 }
 
-/// Small messages share their memory, so that there is one allocation for hundreds of them.
+/// Encodes a message. Small messages share a buffer, so hundreds of them need only one allocation.
 fn encode(arena: &mut BytesMut, message: &v1::Message) -> Encoded {
     let bytes = message.encoded_len();
     if bytes > ARENA_BYTES / 4 {

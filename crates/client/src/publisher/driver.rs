@@ -1,18 +1,19 @@
-//! The task behind a publisher: keeps a session and a stream, and everything unconfirmed.
+//! The background task of a publisher on one shard. It maintains the session and the stream, sends queued batches,
+//! resends them after a failure, and enforces timeouts.
 
 use super::unconfirmed::{Outcomes, Unconfirmed};
-use super::{Room, Shared};
+use super::{Permits, Shared};
 use crate::backoff::Backoff;
 use crate::channel::Channel;
 use crate::client::{Client, sending_time};
 use crate::error::{CallError, PublishError};
+use crate::liveness::LivenessProbe;
 use crate::nodes::Route;
 use crate::options::PublisherOptions;
-use crate::pulse::Pulse;
 use quorate_types::{Kind, Reason, Refusal, SessionId};
 use quorate_wire::v1::publisher_client::PublisherClient;
 use quorate_wire::v1::{self, publish_response, topic_outcome};
-use quorate_wire::{CLIENT_BYTES_MAX, leader_of, parted, refusal_of, refusal_of_error};
+use quorate_wire::{CLIENT_BYTES_MAX, leader_of, refusal_of, refusal_of_error, vectored_body};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -21,24 +22,25 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeou
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// The method of `quorate.v1.Publisher`.
+/// The gRPC path of the publish stream.
 const PUBLISH_STREAM: &str = "/quorate.v1.Publisher/PublishStream";
-/// Requests between this task and the connection: enough to keep it busy, few enough that what waits can still grow.
-const STREAM_QUEUE: usize = 4;
-/// While fewer requests than these are unanswered, even a batch that could still grow is sent at once.
+/// Capacity of the channel to the connection: enough to keep it busy, but small so that queued batches can still grow.
+const STREAM_QUEUE_CAPACITY: usize = 4;
+/// While fewer requests are in flight, a batch is sent immediately even if it is not full.
 const EAGER_REQUESTS: usize = 8;
-/// Saying goodbye is a courtesy: sessions also end by themselves.
+/// Timeout for closing the session. It is short because an idle session expires anyway.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `producer`: the session of a producer, and the leader's address if it is known. It is used as it is, as long as it goes.
+/// Runs until the publisher is closed and all messages have a result. For a producer, `producer` has its session, which
+/// is never replaced, and the leader's address if known.
 pub(super) async fn run(
     client: Client,
     options: PublisherOptions,
     shared: Arc<Shared>,
     producer: Option<(SessionId, String)>,
 ) {
-    let every = (options.timeout / 10).clamp(Duration::from_millis(10), Duration::from_millis(500));
-    let mut expiry = interval(every);
+    let period = (options.timeout / 10).clamp(Duration::from_millis(10), Duration::from_millis(500));
+    let mut expiry = interval(period);
     expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut route, backoff) = (client.nodes.route(), client.backoff());
     if let Some((_, leader)) = producer.as_ref().filter(|_| options.prefer_leader) {
@@ -46,7 +48,7 @@ pub(super) async fn run(
     }
     let is_producer = producer.is_some();
     let unconfirmed =
-        producer.map_or_else(Unconfirmed::default, |(session, _)| Unconfirmed::of_producer(session));
+        producer.map_or_else(Unconfirmed::default, |(session, _)| Unconfirmed::for_producer(session));
     let mut driver = Driver {
         client,
         options,
@@ -56,15 +58,15 @@ pub(super) async fn run(
         unconfirmed,
         expiry,
         topic: String::new(),
-        last: None,
+        last_error: None,
         is_producer,
-        unknown_since: None,
-        ended: None,
+        unauthenticated_since: None,
+        fatal_error: None,
     };
     while driver.wait_for_work().await {
-        if let Some(refusal) = driver.ended.clone() {
+        if let Some(refusal) = driver.fatal_error.clone() {
             driver.fail_waiting(&refusal);
-        } else if let Err(failure) = driver.work().await {
+        } else if let Err(failure) = driver.connect_and_run().await {
             driver.recover(failure).await;
         }
     }
@@ -73,11 +75,11 @@ pub(super) async fn run(
 
 /// Why a stream ended before its work was done.
 enum Failure {
-    /// Try the next node, or the one that is named.
+    /// Retry on the hinted leader, or on the next node.
     Retry { refusal: Refusal, leader: Option<String> },
-    /// The session is gone, and what to do about it is done: go on at once.
+    /// The session has ended, and its messages have been dealt with. Continue without a delay.
     SessionLost,
-    /// No message of this publisher can ever be accepted here.
+    /// The publisher itself was refused, so all of its queued messages fail.
     Refused(Refusal),
 }
 
@@ -86,7 +88,7 @@ impl Failure {
         Self::Retry { refusal: Refusal::new(reason, message), leader: None }
     }
 
-    fn of_status(status: &tonic::Status) -> Self {
+    fn from_status(status: &tonic::Status) -> Self {
         Self::Retry { refusal: refusal_of(status), leader: leader_of(status).map(str::to_owned) }
     }
 }
@@ -99,22 +101,23 @@ struct Driver {
     backoff: Backoff,
     unconfirmed: Unconfirmed,
     expiry: Interval,
-    /// The first topic of the session: says which shard that is with.
+    /// The first topic of the session, which determines its shard.
     topic: String,
-    /// Why the last stream failed; nothing since one worked.
-    last: Option<Refusal>,
-    /// The session is a named one: another one is never opened in its place.
+    /// Why the last stream failed. Cleared by a successful response.
+    last_error: Option<Refusal>,
+    /// A producer's session is never replaced by a new one.
     is_producer: bool,
-    /// Since when no node knows who publishes.
-    unknown_since: Option<Instant>,
-    /// Why nothing can be published any more.
-    ended: Option<Refusal>,
+    /// Time of the first `UNAUTHENTICATED` error since a stream was last opened.
+    unauthenticated_since: Option<Instant>,
+    /// Why the producer has failed permanently, if it has.
+    fatal_error: Option<Refusal>,
 }
 
 impl Driver {
-    /// False: nothing is left to do, and nothing will come. `None`: something may.
+    /// `Some(true)` if messages are pending, `Some(false)` if the publisher is closed and done, and `None` if it is
+    /// idle.
     fn has_work(&self) -> Option<bool> {
-        // One look: between two of them the last message may come, and the end behind it.
+        // Check both under one lock. Otherwise a last message could be queued between the two checks and be lost.
         let queue = self.shared.queue();
         if !self.unconfirmed.is_empty() || !queue.is_empty() {
             return Some(true);
@@ -127,11 +130,11 @@ impl Driver {
             if let Some(has_work) = self.has_work() {
                 return has_work;
             }
-            self.shared.filled.notified().await;
+            self.shared.wake.notified().await;
         }
     }
 
-    async fn work(&mut self) -> Result<(), Failure> {
+    async fn connect_and_run(&mut self) -> Result<(), Failure> {
         if self.unconfirmed.session().is_none() {
             let session = self.open_session().await?;
             self.unconfirmed.open(session);
@@ -140,104 +143,108 @@ impl Driver {
         let Some((address, mut channel)) = self.route.current() else {
             return Err(Failure::retry(Reason::Unavailable, "no node is known"));
         };
-        tracing::debug!(node = address, "publisher connects");
-        let pulse = self.client.pulse(address);
-        let (requests, queue) = mpsc::channel(STREAM_QUEUE);
-        // The first request goes ahead, for a server that answers the call only when it has seen one.
-        self.number_waiting();
-        if let Some(first) = self.unconfirmed.next(&self.client.options.namespace) {
+        tracing::debug!(node = address, "publisher is connecting");
+        let liveness = self.client.liveness_probe(address);
+        let (requests, queue) = mpsc::channel(STREAM_QUEUE_CAPACITY);
+        // Queue the first request now, because a server may not send response headers until it has received one.
+        self.prepare_next_request();
+        if let Some(first) = self.unconfirmed.next_request(&self.client.options.namespace) {
             let _ = requests.try_send(first);
         }
         let queue = ReceiverStream::new(queue);
-        let open = parted::stream(&mut channel, PUBLISH_STREAM, queue, CLIENT_BYTES_MAX);
-        let open = timeout(self.patience(), open);
-        let responses = match self.keeping_deadlines(open).await {
+        let open = vectored_body::stream(&mut channel, PUBLISH_STREAM, queue, CLIENT_BYTES_MAX);
+        let open = timeout(self.response_timeout(), open);
+        let responses = match self.with_expiry(open).await {
             Ok(Ok(responses)) => responses,
-            Ok(Err(status)) => return Err(self.not_opened(&status)),
+            Ok(Err(status)) => return Err(self.handle_open_error(&status)),
             Err(_) => {
-                return Err(Failure::retry(Reason::Unavailable, "the node did not take the stream in time"));
+                return Err(Failure::retry(
+                    Reason::Unavailable,
+                    "the node did not accept the stream in time",
+                ));
             }
         };
-        self.unknown_since = None;
-        self.pump(requests, responses, pulse).await
+        self.unauthenticated_since = None;
+        self.run_stream(requests, responses, liveness).await
     }
 
-    /// Credentials may be replaced just now, or the node not have heard of it. After a while that is not why, and the session is
-    /// given up.
-    fn not_opened(&mut self, status: &tonic::Status) -> Failure {
+    /// Handles a failure to open the stream. `UNAUTHENTICATED` is retried for one attempt timeout, because the
+    /// credentials may be in rotation. After that, the session is abandoned.
+    fn handle_open_error(&mut self, status: &tonic::Status) -> Failure {
         let refusal = refusal_of(status);
         if refusal.reason != Reason::Unauthenticated {
-            return Failure::of_status(status);
+            return Failure::from_status(status);
         }
-        let since = *self.unknown_since.get_or_insert_with(Instant::now);
+        let since = *self.unauthenticated_since.get_or_insert_with(Instant::now);
         if since.elapsed() < self.client.options.attempt_timeout {
-            return Failure::of_status(status);
+            return Failure::from_status(status);
         }
-        self.leave_session(&refusal);
+        self.abandon_session(&refusal);
         Failure::Refused(refusal)
     }
 
-    /// Nothing can be done any more in the session. Of a producer it is the only one.
-    fn leave_session(&mut self, refusal: &Refusal) {
-        let room = if self.is_producer {
-            tracing::warn!(%refusal, "the producer's session is over");
-            self.ended = Some(refusal.clone());
+    /// Abandons the session. For a producer, which cannot open another one, this is a permanent failure.
+    fn abandon_session(&mut self, refusal: &Refusal) {
+        let permits = if self.is_producer {
+            tracing::warn!(%refusal, "the producer's session has ended");
+            self.fatal_error = Some(refusal.clone());
             self.unconfirmed.end_producer(refusal)
         } else {
             self.unconfirmed.lose_session()
         };
-        self.give_back(room);
+        self.release(permits);
     }
 
-    /// Sends and takes answers until the stream breaks, or the publisher is closed and everything answered.
-    async fn pump(
+    /// Sends requests and handles responses until the stream breaks, or until the publisher is closed and done.
+    async fn run_stream(
         &mut self,
         requests: mpsc::Sender<v1::PublishRequest>,
         mut responses: Streaming<v1::PublishResponse>,
-        mut pulse: Pulse,
+        mut liveness: LivenessProbe,
     ) -> Result<(), Failure> {
-        let mut heard = Instant::now();
+        let mut last_response = Instant::now();
         loop {
-            let sendable = self.number_waiting();
+            let sendable = self.prepare_next_request();
             if !sendable && self.unconfirmed.is_empty() && self.shared.queue().closed {
                 return Ok(());
             }
             tokio::select! {
                 biased;
                 response = responses.message() => {
-                    heard = Instant::now();
-                    pulse.heard(heard);
+                    last_response = Instant::now();
+                    liveness.reset(last_response);
                     match response {
                         Ok(Some(response)) => {
                             let was_full = self.shared.window.is_full();
-                            self.answered(response)?;
+                            self.handle_response(response)?;
                             if was_full && self.shared.window.messages_max() > 1 {
-                                // Who waited for room fills it first: see `number_waiting`.
+                                // Let publishers that waited for the window fill the next batch first. See
+                                // `prepare_next_request`.
                                 yield_now().await;
                             }
                         }
                         Ok(None) => return Err(Failure::retry(Reason::Unavailable, "the node ended the stream")),
-                        Err(status) => return Err(Failure::of_status(&status)),
+                        Err(status) => return Err(Failure::from_status(&status)),
                     }
                 }
                 permit = requests.reserve(), if sendable => {
                     let Ok(permit) = permit else {
                         return Err(Failure::retry(Reason::Unavailable, "the connection was lost"));
                     };
-                    if self.unconfirmed.on_stream() == 0 {
-                        heard = Instant::now();
-                        pulse.heard(heard);
+                    if self.unconfirmed.in_flight() == 0 {
+                        last_response = Instant::now();
+                        liveness.reset(last_response);
                     }
-                    if let Some(request) = self.unconfirmed.next(&self.client.options.namespace) {
+                    if let Some(request) = self.unconfirmed.next_request(&self.client.options.namespace) {
                         permit.send(request);
                     }
                 }
-                () = self.shared.filled.notified() => {}
-                () = pulse.stopped(), if self.unconfirmed.on_stream() > 0 => return Err(hangs()),
+                () = self.shared.wake.notified() => {}
+                () = liveness.wait_for_hang(), if self.unconfirmed.in_flight() > 0 => return Err(health_check_failed()),
                 _ = self.expiry.tick() => {
                     self.expire();
-                    let limit = self.patience();
-                    if self.unconfirmed.on_stream() > 0 && heard.elapsed() > limit {
+                    let limit = self.response_timeout();
+                    if self.unconfirmed.in_flight() > 0 && last_response.elapsed() > limit {
                         return Err(Failure::retry(Reason::Unavailable, format!("no answer for {limit:?}")));
                     }
                 }
@@ -245,22 +252,23 @@ impl Driver {
         }
     }
 
-    /// How long the next answer may take: until then the oldest request has to be there, all of it.
-    fn patience(&self) -> Duration {
+    /// Timeout for the next response. It includes the time to send the oldest request.
+    fn response_timeout(&self) -> Duration {
         self.client.options.attempt_timeout + sending_time(self.unconfirmed.oldest_bytes())
     }
 
-    /// Numbers the next waiting batch when it should go now. Says whether there is something to send.
-    fn number_waiting(&mut self) -> bool {
+    /// Gives the next queued batch a sequence number if it should be sent now. Returns whether a request is ready to
+    /// send.
+    fn prepare_next_request(&mut self) -> bool {
         if self.unconfirmed.has_unsent() {
             return true;
         }
         let mut queue = self.shared.queue();
-        let on_stream = self.unconfirmed.on_stream();
-        // While the window is full nothing more is handed over, and what is on its way makes room for much that can go along: else the parts of a
-        // small window take turns for ever, each in a request and an entry of its own.
-        let grows = on_stream > 0 && self.shared.window.is_full() && queue.is_small();
-        if grows || (on_stream >= EAGER_REQUESTS && !queue.is_first_full()) {
+        let in_flight = self.unconfirmed.in_flight();
+        // If the window is full, hold back a small batch: the next response frees room for more messages to join it.
+        // Otherwise a small window would stay fragmented, with each fragment in its own request and log entry.
+        let can_grow = in_flight > 0 && self.shared.window.is_full() && queue.is_small();
+        if can_grow || (in_flight >= EAGER_REQUESTS && !queue.is_first_full()) {
             return false;
         }
         match queue.take() {
@@ -273,35 +281,38 @@ impl Driver {
         }
     }
 
-    fn answered(&mut self, response: v1::PublishResponse) -> Result<(), Failure> {
-        let more = response.more;
+    fn handle_response(&mut self, response: v1::PublishResponse) -> Result<(), Failure> {
+        let extra_outcomes = response.extra_outcomes;
         let outcomes = match response.outcome {
-            Some(publish_response::Outcome::Error(error)) if more.is_empty() => {
-                Outcomes::All(self.refused(error)?)
+            Some(publish_response::Outcome::Error(error)) if extra_outcomes.is_empty() => {
+                Outcomes::All(self.classify_error(error)?)
             }
-            Some(publish_response::Outcome::Error(error)) => each(Err(refused_of(&error)), more)?,
-            Some(publish_response::Outcome::Receipt(receipt)) => each(Ok(receipt), more)?,
-            None => return Err(without_content()),
+            Some(publish_response::Outcome::Error(error)) => {
+                topic_outcomes(Err(refused_of(&error)), extra_outcomes)?
+            }
+            Some(publish_response::Outcome::Receipt(receipt)) => topic_outcomes(Ok(receipt), extra_outcomes)?,
+            None => return Err(missing_outcome()),
         };
         self.backoff.reset();
-        self.last = None;
+        self.last_error = None;
         if outcomes.has_wrong_shard() {
-            self.client.layout.forget();
+            self.client.layout.clear();
         }
-        let room = self
+        let permits = self
             .unconfirmed
-            .answer(response.sequence, outcomes)
-            .map_err(|_| Failure::retry(Reason::Unavailable, "an answer to another request"))?;
-        self.give_back(room);
+            .complete(response.sequence, outcomes)
+            .map_err(|_| Failure::retry(Reason::Unavailable, "the response does not match the request"))?;
+        self.release(permits);
         Ok(())
     }
 
-    /// A request was refused as a whole: for good, or the stream is over.
-    fn refused(&mut self, error: v1::Error) -> Result<PublishError, Failure> {
+    /// Classifies an error for an entire request: `Ok` if it is the request's final result, `Err` if the stream must
+    /// end.
+    fn classify_error(&mut self, error: v1::Error) -> Result<PublishError, Failure> {
         let refusal = refusal_of_error(&error);
         match refusal.reason {
             reason if reason == Reason::SessionNotFound || (self.is_producer && reason.ends_session()) => {
-                self.leave_session(&refusal);
+                self.abandon_session(&refusal);
                 Err(Failure::SessionLost)
             }
             Reason::Duplicate if self.is_producer => Ok(PublishError::Duplicate),
@@ -314,23 +325,23 @@ impl Driver {
         }
     }
 
-    fn give_back(&self, room: Room) {
-        self.shared.window.bytes.add_permits(room.bytes);
-        self.shared.window.messages.add_permits(room.messages);
-        self.shared.told.announce();
+    fn release(&self, permits: Permits) {
+        self.shared.window.bytes.add_permits(permits.bytes);
+        self.shared.window.messages.add_permits(permits.messages);
+        self.shared.flush_tracker.notify();
     }
 
     fn expire(&mut self) {
         let (now, after) = (Instant::now(), self.options.timeout);
-        let sent = PublishError::TimedOut { after, last: self.last.clone() };
-        let unsent = PublishError::NotSent { after, last: self.last.clone() };
-        let mut room = self.unconfirmed.expire(now, &sent, &unsent);
-        room += self.shared.queue().expire(now, &sent, &unsent);
-        self.give_back(room);
+        let sent = PublishError::TimedOut { after, last: self.last_error.clone() };
+        let unsent = PublishError::NotSent { after, last: self.last_error.clone() };
+        let mut permits = self.unconfirmed.expire(now, &sent, &unsent);
+        permits += self.shared.queue().expire(now, &sent, &unsent);
+        self.release(permits);
     }
 
-    /// Waits for something else, and still tells those whose time is over meanwhile.
-    async fn keeping_deadlines<T>(&mut self, other: impl Future<Output = T>) -> T {
+    /// Awaits `other` while continuing to fail messages that time out.
+    async fn with_expiry<T>(&mut self, other: impl Future<Output = T>) -> T {
         tokio::pin!(other);
         loop {
             tokio::select! {
@@ -341,7 +352,7 @@ impl Driver {
         }
     }
 
-    /// After a stream that broke: chooses the next node and waits a little.
+    /// Handles the failure of a stream. If it is retryable, chooses the next node and backs off.
     async fn recover(&mut self, failure: Failure) {
         let (refusal, leader) = match failure {
             Failure::SessionLost => return,
@@ -352,22 +363,22 @@ impl Driver {
             }
         };
         tracing::debug!(%refusal, "publisher lost its stream");
-        self.last = Some(refusal);
-        self.route.move_on(leader.as_deref());
-        let pause = sleep(self.backoff.pause());
-        self.keeping_deadlines(pause).await;
+        self.last_error = Some(refusal);
+        self.route.fail_over(leader.as_deref());
+        let pause = sleep(self.backoff.next_delay());
+        self.with_expiry(pause).await;
     }
 
-    /// The session itself was refused (no such namespace or topic): so is everything that waits for it.
+    /// Fails all pending messages because the session was refused, for example because the namespace does not exist.
     fn fail_waiting(&mut self, refusal: &Refusal) {
         self.unconfirmed.rewind();
-        let mut room = self.unconfirmed.refuse(refusal);
+        let mut permits = self.unconfirmed.refuse(refusal);
         loop {
             let Some(batch) = self.shared.queue().take() else { break };
-            let freed = batch.tell_all(&PublishError::Refused(refusal.clone()));
-            room += freed;
+            let freed = batch.fail_all(&PublishError::Refused(refusal.clone()));
+            permits += freed;
         }
-        self.give_back(room);
+        self.release(permits);
     }
 
     async fn open_session(&mut self) -> Result<SessionId, Failure> {
@@ -375,7 +386,7 @@ impl Driver {
             self.topic = String::from_utf8_lossy(&topic).into_owned();
         }
         let request = v1::OpenSessionRequest {
-            namespace: self.client.here(),
+            namespace: self.client.namespace_name(),
             topic: self.topic.clone(),
             shard: self.client.shard(),
             timeout_ms: u64::try_from(self.options.session_timeout.as_millis()).unwrap_or(u64::MAX),
@@ -383,7 +394,7 @@ impl Driver {
         let client = self.client.clone();
         let opening = client
             .call(request, |channel, request| async move { client_of(channel).open_session(request).await });
-        match self.keeping_deadlines(opening).await.result {
+        match self.with_expiry(opening).await.result {
             Ok(opened) => {
                 if self.options.prefer_leader {
                     self.route.prefer(&opened.leader);
@@ -395,7 +406,7 @@ impl Driver {
         }
     }
 
-    /// A producer is not closed: whoever opens it again goes on with it.
+    /// Closes the session, unless it belongs to a producer, which the next instance continues.
     async fn close(&mut self) {
         if self.is_producer {
             return;
@@ -404,7 +415,7 @@ impl Driver {
             return;
         };
         let request = v1::CloseSessionRequest {
-            namespace: self.client.here(),
+            namespace: self.client.namespace_name(),
             topic: self.topic.clone(),
             session: session.get(),
         };
@@ -413,42 +424,45 @@ impl Driver {
 }
 
 impl Drop for Driver {
-    /// The runtime ends: who waits for room, for an answer or for those of others must not wait for ever. Confirmations that are left
+    /// Wakes callers that wait for the window, a confirmation or a flush when the runtime shuts down. Confirmations
     /// resolve to `Closed` when their batches are dropped.
     fn drop(&mut self) {
         self.shared.window.messages.close();
         self.shared.window.bytes.close();
         let waiting = self.shared.queue().take_all();
         drop(waiting);
-        self.shared.told.announce();
+        self.shared.flush_tracker.notify();
     }
 }
 
-/// The outcome of each topic of a request.
-fn each(first: Result<v1::Receipt, PublishError>, more: Vec<v1::TopicOutcome>) -> Result<Outcomes, Failure> {
-    let mut outcomes = Vec::with_capacity(1 + more.len());
+/// Collects the outcome of each topic of a request.
+fn topic_outcomes(
+    first: Result<v1::Receipt, PublishError>,
+    extra_outcomes: Vec<v1::TopicOutcome>,
+) -> Result<Outcomes, Failure> {
+    let mut outcomes = Vec::with_capacity(1 + extra_outcomes.len());
     outcomes.push(first);
-    for outcome in more {
+    for outcome in extra_outcomes {
         outcomes.push(match outcome.outcome {
             Some(topic_outcome::Outcome::Receipt(receipt)) => Ok(receipt),
             Some(topic_outcome::Outcome::Error(error)) => Err(refused_of(&error)),
-            None => return Err(without_content()),
+            None => return Err(missing_outcome()),
         });
     }
     Ok(Outcomes::Each(outcomes))
 }
 
-/// Of one topic among several: always for good.
+/// Converts the error of one topic in a request. Such errors are never retryable.
 fn refused_of(error: &v1::Error) -> PublishError {
     PublishError::Refused(refusal_of_error(error))
 }
 
-fn hangs() -> Failure {
-    Failure::retry(Reason::Unavailable, "the node does not say that it is there")
+fn health_check_failed() -> Failure {
+    Failure::retry(Reason::Unavailable, "the node failed a health check")
 }
 
-fn without_content() -> Failure {
-    Failure::retry(Reason::Unavailable, "an answer without content")
+fn missing_outcome() -> Failure {
+    Failure::retry(Reason::Unavailable, "the response has no outcome")
 }
 
 fn client_of(channel: Channel) -> PublisherClient<Channel> {

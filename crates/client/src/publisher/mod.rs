@@ -1,33 +1,35 @@
-//! Publishing: a handle that fills batches, and a task that sends them.
+//! [`Publisher`]: a handle that fills batches, and a background task per shard that sends them.
 //!
-//! The handle encodes a message and puts it into the newest waiting batch; the task takes whole batches, numbers them
-//! in the publisher's session and keeps them until they are answered. Messages that wait while a few requests are
-//! unanswered share the next request, whatever topics they go to: the batches grow with the load, and without load
-//! nobody waits.
+//! The handle encodes a message and adds it to the newest queued *batch*, which becomes one request. The task takes
+//! batches, gives them sequence numbers in the publisher's session, and keeps them until they are answered. While
+//! several requests are in flight, new messages share the next batch, even across topics. Batches therefore grow with
+//! the load, and an idle publisher adds no delay.
+//!
+//! The *window* limits the number and size of unconfirmed messages. Publishing waits while it is full.
 
 mod batch;
 mod driver;
-mod lane;
-mod lanes;
+mod flush;
 mod producer;
 mod queue;
-mod told;
+mod shard_publisher;
+mod shard_router;
 mod unconfirmed;
 
-pub use producer::{Numbered, Producer};
+pub use producer::{Producer, Sequenced};
 
 use crate::client::Client;
 use crate::commit::Commit;
 use crate::error::PublishError;
 use crate::message::{Message, Receipt};
 use crate::options::PublisherOptions;
-use batch::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Confirm};
+use batch::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConfirmSender};
 use bytes::Bytes;
-use lane::{Lane, Shared};
-use lanes::Lanes;
 use queue::Queue;
 use quorate_types::{Reason, Refusal, Subject, TopicName};
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use shard_publisher::{ShardPublisher, Shared};
+use shard_router::ShardRouter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
@@ -35,37 +37,38 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot;
 
-/// One message as encoded; what the largest request may have, less room for the request's other fields.
+/// Maximum size of an encoded message: the request size limit, minus room for the request's other fields.
 const MESSAGE_BYTES_MAX: usize = CLIENT_BYTES_MAX - (64 << 10);
 
-/// What a request adds to a message at most: the fields that hold it and its topic.
+/// Upper bound on the protobuf framing that a request adds to a message and its topic.
 const PER_MESSAGE_BYTES: usize = 32;
 
 /// Publishes messages, in the order of the calls, each exactly once.
 ///
-/// Cheap to clone; clones share one session, one order and one window. While the connection is lost the publisher tries all
-/// nodes in turn, and sends everything unconfirmed again under its first number, so that nothing is stored twice.
+/// Cheap to clone. Clones share their session, message order and window. After a lost connection, the publisher tries
+/// all nodes in turn. It resends unconfirmed messages with their original sequence numbers, so no message is stored
+/// twice.
 ///
-/// In a namespace with several shards it has a session, and an order, with each: a message goes to the home shard of its topic or,
-/// if that is spread by key, to the shard of its key. What has no key takes turns, or goes by its message id if it has one: who
-/// leaves the key out asks for no order, and load spreads. Which topics are spread it asks once; when a node says `WRONG_SHARD`,
-/// because a topic was made anew, that message is refused and it asks again.
+/// In a namespace with several shards, each shard has its own session and order. A message is sent to the home shard of
+/// its topic or, if the topic is spread by key, to the shard of its key. Without a key, the message ID selects the
+/// shard. Messages with neither are distributed round-robin. The publisher caches which topics are spread. If a
+/// recreated topic makes the cache stale, one message fails with `WRONG_SHARD` and the cache is refreshed.
 ///
-/// When the last clone is dropped, what was published is still sent and confirmed in the background while the runtime lives;
-/// call [`Publisher::flush`] first to be sure.
+/// When the last clone is dropped, queued messages are still sent in the background while the runtime is running. Call
+/// [`Publisher::flush`] to wait for them.
 #[derive(Clone, Debug)]
 pub struct Publisher {
-    lanes: Arc<Lanes>,
+    router: Arc<ShardRouter>,
 }
 
 pub(crate) fn start(client: Client, options: PublisherOptions) -> Publisher {
-    Publisher { lanes: Arc::new(Lanes::new(client, options)) }
+    Publisher { router: Arc::new(ShardRouter::new(client, options)) }
 }
 
 impl Publisher {
     /// Publishes a message and waits until it is durable and routed.
     ///
-    /// Dropping the future after it was polled leaves the message published or not: see [`Publisher::send`].
+    /// If the future is dropped after it was polled, the message may or may not be published. See [`Publisher::send`].
     ///
     /// # Errors
     /// [`PublishError`]; its variants say whether the message may be stored.
@@ -73,63 +76,63 @@ impl Publisher {
         self.send(topic, message).await?.await
     }
 
-    /// Puts a message in line, waiting for room in the window. The confirmation need not be awaited at once, or at all: keep
-    /// many to publish in a pipeline.
+    /// Queues a message, waiting for room in the window. To pipeline, await the confirmation later, or not at all.
     ///
     /// # Errors
-    /// What can be refused without asking: a bad topic or subject, or a message that fits no request. `NotSent` when the
-    /// window has no room for the publisher's whole timeout.
+    /// `Refused` if the topic or subject is invalid, or the message is too large. `NotSent` if the window stays full
+    /// for the publisher's timeout.
     pub async fn send(&self, topic: &str, message: Message) -> Result<Confirmation, PublishError> {
-        let message = checked(topic, message)?;
+        let message = validate_message(topic, message)?;
         let bytes = encoded_bytes(&message)?;
-        let lane = self.lanes.to(self.lanes.place(topic, &message).await?).await?;
-        lane.send(topic, &[message], bytes).await
+        let shard_publisher = self.router.publisher_for(self.router.shard_of(topic, &message).await?).await?;
+        shard_publisher.send(topic, &[message], bytes).await
     }
 
-    /// Puts many messages of one topic in line, with fewer confirmations to await: one for each request that they
-    /// are sent in. Each request is stored wholly or not at all. A message with an id is by itself, with a confirmation of its
-    /// own. In a topic that is spread, first come those of what has no key, and then shard by shard.
+    /// Queues many messages for one topic, with one confirmation per request instead of one per message. Each request
+    /// is stored atomically. A message with an ID has its own confirmation. For a spread topic, the confirmations of
+    /// messages without a key come first, followed by the confirmations of each shard.
     ///
     /// # Errors
-    /// As for [`Publisher::send`]; then none of the messages is published. When the first are in line and there is no room for the
-    /// others in time, the last confirmation says so of these.
+    /// As for [`Publisher::send`], in which case no message is published. If an error occurs after some messages were
+    /// queued, the last confirmation reports it for the remaining messages.
     pub async fn send_batch(
         &self,
         topic: &str,
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<BatchConfirmation, PublishError> {
-        // All of them before the first wait: the iterator need not be one that may be sent to another thread.
+        // Consume the iterator before the first await, so that it does not have to be `Send`.
         let mut encoded = Vec::new();
         for message in messages {
-            let message = checked(topic, message)?;
+            let message = validate_message(topic, message)?;
             encoded.push((encoded_bytes(&message)?, message));
         }
-        let mut of_shards: BTreeMap<Option<u32>, Vec<(usize, v1::Message)>> = BTreeMap::new();
+        let mut by_shard: BTreeMap<Option<u32>, Vec<(usize, v1::Message)>> = BTreeMap::new();
         for (bytes, message) in encoded {
-            let shard = self.lanes.place(topic, &message).await?;
-            of_shards.entry(shard).or_default().push((bytes, message));
+            let shard = self.router.shard_of(topic, &message).await?;
+            by_shard.entry(shard).or_default().push((bytes, message));
         }
         let mut confirmations = Vec::new();
-        for (shard, messages) in of_shards {
-            let sent =
-                async { self.lanes.to(shard).await?.send_all(topic, messages, &mut confirmations).await };
+        for (shard, messages) in by_shard {
+            let sent = async {
+                self.router.publisher_for(shard).await?.send_all(topic, messages, &mut confirmations).await
+            };
             if let Err(error) = sent.await {
-                // What is in line will be stored: who publishes all of it again would have it twice.
+                // Queued messages will be stored. Failing the entire call would make a retry duplicate them.
                 if confirmations.is_empty() {
                     return Err(error);
                 }
-                confirmations.push(Confirmation::told(error));
+                confirmations.push(Confirmation::failed(error));
                 break;
             }
         }
         Ok(BatchConfirmation { confirmations })
     }
 
-    /// Publishes many messages of one topic and waits until all are durable and routed. One receipt for each request that
-    /// they were sent in, in order.
+    /// Publishes many messages to one topic, and waits until all are durable and routed. Returns one receipt per
+    /// request, in order.
     ///
     /// # Errors
-    /// The first error; what was sent in other requests may be stored.
+    /// The first error. Messages in other requests may be stored.
     pub async fn publish_batch(
         &self,
         topic: &str,
@@ -138,57 +141,65 @@ impl Publisher {
         self.send_batch(topic, messages).await?.receipts().await
     }
 
-    /// Does a commit and waits until it is durable: a receipt for each topic that it publishes to, in their order,
-    /// where messages to the same topic that follow each other share one, but for those with an id.
+    /// Applies a commit and waits until it is durable. Returns the receipts of its messages, in order. Consecutive
+    /// messages to the same topic share a receipt, unless they have an ID.
     ///
     /// # Errors
-    /// [`PublishError`]. `Refused`: nothing of it is done; `STALE_LEASE` says that a delivery in it is not the consumer's any
-    /// more and is delivered again. After the others it may be done: what it settles is then never delivered again.
+    /// [`PublishError`]. After `Refused`, no part of the commit was applied. `STALE_LEASE` means that a lease had ended
+    /// and its message is redelivered. After other errors, the commit may have been applied, in which case its settled
+    /// messages are never redelivered.
     pub async fn commit(&self, commit: Commit) -> Result<Vec<Receipt>, PublishError> {
         self.send_commit(commit).await?.await
     }
 
-    /// Puts a commit in line, behind what was sent before, waiting for room in the window. Keep many to commit in a pipeline.
+    /// Queues a commit after all earlier messages, waiting for room in the window. To pipeline, await the confirmation
+    /// later.
     ///
     /// # Errors
     /// As for [`Publisher::send`].
     pub async fn send_commit(&self, commit: Commit) -> Result<CommitConfirmation, PublishError> {
-        let (commit, publishes) = Publishes::of(commit)?;
-        let mut shard = publishes.settled_on()?;
+        let (commit, publishes) = CommitMessages::from_commit(commit)?;
+        let mut shard = publishes.settlement_shard()?;
         for (topic, message) in &publishes.messages {
-            let Some(other) = self.lanes.place(topic, message).await? else { continue };
+            let Some(other) = self.router.shard_of(topic, message).await? else { continue };
             let first = *shard.get_or_insert(other);
             if first != other {
-                return Err(across(first, (topic, other)));
+                return Err(cross_shard_error(first, (topic, other)));
             }
         }
-        self.lanes.to(shard).await?.commit(commit, publishes, |_| Ok(None)).await.map(|(told, _)| told)
+        self.router
+            .publisher_for(shard)
+            .await?
+            .commit(commit, publishes, |_| Ok(None))
+            .await
+            .map(|(confirmation, _)| confirmation)
     }
 
-    /// Waits until it was told of everything that was published before what became of it: stored, refused, or not known in time.
-    /// What is published meanwhile is not waited for.
+    /// Waits until every earlier message has been confirmed, has been refused, or has timed out. Does not wait for
+    /// messages that are published after the call.
     pub async fn flush(&self) {
-        self.lanes.flush().await;
+        self.router.flush().await;
     }
 }
 
-impl Lane {
+impl ShardPublisher {
     async fn send(
         &self,
         topic: &str,
         messages: &[v1::Message],
         bytes: usize,
     ) -> Result<Confirmation, PublishError> {
-        let room = (messages.len(), bytes);
-        self.window().reserve(room.0, room.1).await?;
-        let (told, confirmed) = oneshot::channel();
-        self.put(room, Confirm::Messages(told), |queue, waiter| {
+        let permits = (messages.len(), bytes);
+        self.window().reserve(permits.0, permits.1).await?;
+        let (sender, confirmed) = oneshot::channel();
+        self.enqueue(permits, ConfirmSender::Messages(sender), |queue, waiter| {
             Ok((queue.put(topic, messages, bytes, waiter), ()))
         })?;
         Ok(Confirmation(confirmed))
     }
 
-    /// Messages of one topic, with the size of each, in as few parts as they may be handed over in: those with an id by themselves.
+    /// Queues messages for one topic, given with their sizes, in as few parts as possible. A message with an ID is a
+    /// part of its own.
     async fn send_all(
         &self,
         topic: &str,
@@ -196,72 +207,72 @@ impl Lane {
         confirmations: &mut Vec<Confirmation>,
     ) -> Result<(), PublishError> {
         let mut rest = messages.into_iter().peekable();
-        let most = BATCH_MESSAGES_MAX.min(self.window().messages_max());
+        let messages_max = BATCH_MESSAGES_MAX.min(self.window().messages_max());
         while rest.peek().is_some() {
             let (mut part, mut bytes, mut alone) = (Vec::new(), 0, false);
-            while let Some((more, message)) = rest.next_if(|(more, message)| {
-                let fits = part.len() < most && bytes + more <= BATCH_BYTES_MAX;
+            while let Some((size, message)) = rest.next_if(|(size, message)| {
+                let fits = part.len() < messages_max && bytes + size <= BATCH_BYTES_MAX;
                 part.is_empty() || (fits && !alone && message.message_id.is_empty())
             }) {
                 alone = !message.message_id.is_empty();
                 part.push(message);
-                bytes += more;
+                bytes += size;
             }
             confirmations.push(self.send(topic, &part, bytes).await?);
         }
         Ok(())
     }
 
-    /// `number`: takes the commit's number, where it has one of the caller's.
+    /// Queues a commit. `assign_sequence` returns its sequence number if the publisher is a producer.
     async fn commit(
         &self,
         commit: v1::Commit,
-        publishes: Publishes,
-        number: impl FnOnce(&mut Queue) -> Result<Option<u64>, PublishError>,
+        publishes: CommitMessages,
+        assign_sequence: impl FnOnce(&mut Queue) -> Result<Option<u64>, PublishError>,
     ) -> Result<(CommitConfirmation, Option<u64>), PublishError> {
-        let Publishes { messages, bytes, .. } = publishes;
-        // One with more messages than the window takes all of it, and gives back no more than that.
-        let room = (messages.len().clamp(1, self.window().messages_max()), bytes);
-        self.window().reserve(room.0, room.1).await?;
-        let (told, confirmed) = oneshot::channel();
-        let sequence = self.put(room, Confirm::Commit(told), |queue, waiter| {
-            let sequence = number(queue)?;
+        let CommitMessages { messages, bytes, .. } = publishes;
+        // A commit with more messages than the window takes the entire window, and must not release more than that.
+        let permits = (messages.len().clamp(1, self.window().messages_max()), bytes);
+        self.window().reserve(permits.0, permits.1).await?;
+        let (sender, confirmed) = oneshot::channel();
+        let sequence = self.enqueue(permits, ConfirmSender::Commit(sender), |queue, waiter| {
+            let sequence = assign_sequence(queue)?;
             Ok((queue.put_commit(sequence, commit, &messages, waiter), sequence))
         })?;
         Ok((CommitConfirmation(confirmed), sequence))
     }
 }
 
-/// What a commit publishes, checked, and the shards on which it settles.
-struct Publishes {
+/// The validated messages of a commit, and the shards of its settlements.
+struct CommitMessages {
     messages: Vec<(String, v1::Message)>,
     bytes: usize,
-    settled_on: BTreeSet<u32>,
+    settlement_shards: BTreeSet<u32>,
 }
 
-impl Publishes {
-    fn of(commit: Commit) -> Result<(v1::Commit, Self), PublishError> {
-        let settled_on = commit.shards();
+impl CommitMessages {
+    fn from_commit(commit: Commit) -> Result<(v1::Commit, Self), PublishError> {
+        let settlement_shards = commit.shards();
         let (commit, publishes) = commit.into_parts();
         let mut messages = Vec::with_capacity(publishes.len());
         let (mut bytes, mut topics) = (0, 0);
         for (topic, message) in publishes {
-            let message = checked(&topic, message)?;
+            let message = validate_message(&topic, message)?;
             bytes += encoded_bytes(&message)?;
             topics += topic.len() + PER_MESSAGE_BYTES;
             messages.push((topic, message));
         }
-        check_request("commit", bytes + topics + prost::Message::encoded_len(&commit))?;
-        Ok((commit, Self { messages, bytes, settled_on }))
+        check_request_size("commit", bytes + topics + prost::Message::encoded_len(&commit))?;
+        Ok((commit, Self { messages, bytes, settlement_shards }))
     }
 
-    /// The shard on which it settles, if it is one.
-    fn settled_on(&self) -> Result<Option<u32>, PublishError> {
-        let mut shards = self.settled_on.iter();
+    /// The shard of the settlements, if there are any. Fails if they are on several shards.
+    fn settlement_shard(&self) -> Result<Option<u32>, PublishError> {
+        let mut shards = self.settlement_shards.iter();
         match (shards.next(), shards.next()) {
             (Some(one), Some(other)) => {
                 let text = format!(
-                    "a commit is one step of one shard, and deliveries in it are of shard {one} and of shard {other}: commit them by themselves"
+                    "a commit can involve only one shard, but its deliveries are from shard {one} and shard {other}: commit them separately"
                 );
                 Err(PublishError::Refused(Refusal::new(Reason::CrossShard, text)))
             }
@@ -270,14 +281,14 @@ impl Publishes {
     }
 }
 
-fn across(first: u32, (topic, other): (&str, u32)) -> PublishError {
+fn cross_shard_error(first: u32, (topic, other): (&str, u32)) -> PublishError {
     let text = format!(
-        "a commit is one step of one shard, and it has to do with shard {first} and, by what it publishes to topic {topic}, with shard {other}: let what belongs together have one home, or be spread by one key"
+        "a commit can involve only one shard, but this one involves shard {first} and, through topic {topic}, shard {other}: use topics with the same home shard, or spread topics and the same key"
     );
     PublishError::Refused(Refusal::new(Reason::CrossShard, text))
 }
 
-fn checked(topic: &str, message: Message) -> Result<v1::Message, PublishError> {
+fn validate_message(topic: &str, message: Message) -> Result<v1::Message, PublishError> {
     let invalid = |text: String| PublishError::Refused(Refusal::new(Reason::InvalidArgument, text));
     TopicName::parse(topic).map_err(|e| invalid(e.to_string()))?;
     Subject::parse(&message.subject).map_err(|e| invalid(e.to_string()))?;
@@ -288,36 +299,36 @@ fn encoded_bytes(message: &v1::Message) -> Result<usize, PublishError> {
     let bytes = prost::Message::encoded_len(message);
     if bytes > MESSAGE_BYTES_MAX {
         let text = format!(
-            "the message has {bytes} bytes as encoded; no request may carry more than {MESSAGE_BYTES_MAX}"
+            "the encoded message has {bytes} bytes, which exceeds the request limit of {MESSAGE_BYTES_MAX}"
         );
         return Err(PublishError::Refused(Refusal::new(Reason::MessageTooLarge, text)));
     }
     Ok(bytes)
 }
 
-/// A request is refused by the connection, again and again, when it is too large: it must not be sent.
-fn check_request(what: &str, bytes: usize) -> Result<(), PublishError> {
+/// Refuses an oversized request locally. The connection would reject it on every retry.
+fn check_request_size(what: &str, bytes: usize) -> Result<(), PublishError> {
     if bytes > MESSAGE_BYTES_MAX {
         let text = format!(
-            "the {what} has {bytes} bytes as encoded; no request may carry more than {MESSAGE_BYTES_MAX}: take less at a time"
+            "the encoded {what} has {bytes} bytes, which exceeds the request limit of {MESSAGE_BYTES_MAX}: send fewer messages at a time"
         );
         return Err(PublishError::Refused(Refusal::new(Reason::MessageTooLarge, text)));
     }
     Ok(())
 }
 
-/// Resolves when the message (or the part of a batch) is durable and routed, or known not to be, or its time is over. May be
-/// dropped: the message is published all the same.
+/// Resolves when a message or a part of a batch is durable and routed, has failed, or has timed out. Dropping the
+/// future does not cancel the publish.
 #[derive(Debug)]
 pub struct Confirmation(oneshot::Receiver<Result<Receipt, PublishError>>);
 
 impl Confirmation {
-    /// Of what is not put in line.
-    fn told(error: PublishError) -> Self {
-        let (tell, told) = oneshot::channel();
-        // Its receiver is here.
-        drop(tell.send(Err(error)));
-        Self(told)
+    /// A confirmation that has already failed, for messages that were not queued.
+    fn failed(error: PublishError) -> Self {
+        let (sender, receiver) = oneshot::channel();
+        // Cannot fail: the receiver is still alive.
+        drop(sender.send(Err(error)));
+        Self(receiver)
     }
 }
 
@@ -325,12 +336,12 @@ impl Future for Confirmation {
     type Output = Result<Receipt, PublishError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answered = ready!(Pin::new(&mut self.0).poll(cx));
-        Poll::Ready(answered.unwrap_or(Err(PublishError::Closed)))
+        let result = ready!(Pin::new(&mut self.0).poll(cx));
+        Poll::Ready(result.unwrap_or(Err(PublishError::Closed)))
     }
 }
 
-/// Resolves when the commit is durable, or known not to be, or its time is over. May be dropped: it is done all the same.
+/// Resolves when a commit is durable, has failed, or has timed out. Dropping the future does not cancel the commit.
 #[derive(Debug)]
 pub struct CommitConfirmation(oneshot::Receiver<Result<Vec<Receipt>, PublishError>>);
 
@@ -338,8 +349,8 @@ impl Future for CommitConfirmation {
     type Output = Result<Vec<Receipt>, PublishError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answered = ready!(Pin::new(&mut self.0).poll(cx));
-        Poll::Ready(answered.unwrap_or(Err(PublishError::Closed)))
+        let result = ready!(Pin::new(&mut self.0).poll(cx));
+        Poll::Ready(result.unwrap_or(Err(PublishError::Closed)))
     }
 }
 
@@ -350,10 +361,10 @@ pub struct BatchConfirmation {
 }
 
 impl BatchConfirmation {
-    /// Waits for all of them.
+    /// Waits for all confirmations, and returns their receipts.
     ///
     /// # Errors
-    /// The first error, after all are answered.
+    /// The first error, after all confirmations have resolved.
     pub async fn receipts(self) -> Result<Vec<Receipt>, PublishError> {
         let mut receipts = Vec::with_capacity(self.confirmations.len());
         let mut failed = None;
@@ -366,21 +377,21 @@ impl BatchConfirmation {
         failed.map_or(Ok(receipts), Err)
     }
 
-    /// One confirmation for each request, in order; the last may be of all that was not sent.
+    /// Returns one confirmation per request, in order. The last one may stand for all messages that were not queued.
     #[must_use]
     pub fn into_parts(self) -> Vec<Confirmation> {
         self.confirmations
     }
 }
 
-/// What is given back to the window.
+/// An amount of window capacity that is released.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Room {
+struct Permits {
     messages: usize,
     bytes: usize,
 }
 
-impl std::ops::AddAssign for Room {
+impl std::ops::AddAssign for Permits {
     fn add_assign(&mut self, other: Self) {
         self.messages += other.messages;
         self.bytes += other.bytes;

@@ -1,10 +1,12 @@
-//! A publisher with a name, whose user numbers what it publishes: for one that goes on after its own restart.
+//! [`Producer`], a named publisher whose sequence numbers survive a restart of the program.
 
-use super::batch::Confirm;
+use super::batch::ConfirmSender;
 use super::encoded_bytes;
-use super::lane::{Lane, Window};
 use super::queue::Queue;
-use super::{CommitConfirmation, Confirmation, PER_MESSAGE_BYTES, Publishes, check_request, checked};
+use super::shard_publisher::{ShardPublisher, Window};
+use super::{
+    CommitConfirmation, CommitMessages, Confirmation, PER_MESSAGE_BYTES, check_request_size, validate_message,
+};
 use crate::client::Client;
 use crate::commit::Commit;
 use crate::error::{CallError, PublishError};
@@ -20,13 +22,16 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Requests that are unanswered at once: of as many the cluster keeps the answers, so that what is sent again gets its own.
+/// Maximum number of unconfirmed requests. The cluster caches this many results, so every retry gets its original
+/// result.
 const WINDOW_MAX: u32 = 10_000;
-/// What is unanswered longer than any session lasts has no use for this: a producer's session is opened once.
-const NO_SESSION: Duration = Duration::ZERO;
+/// Placeholder for `session_timeout`, which is unused because a producer never opens another session.
+const SESSION_TIMEOUT_UNUSED: Duration = Duration::ZERO;
 
-/// A publisher that the cluster knows by its name. What it publishes has numbers, 1 and then one more for each request, and a
-/// number is stored once, whatever happens to the program, to nodes, and to connections:
+/// A named publisher that avoids duplicates across restarts of the program.
+///
+/// Each request has a sequence number, counted from 1. The cluster stores each number once, even if the program, a node
+/// or a connection fails:
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Message, ProducerOptions, PublishError};
@@ -42,39 +47,40 @@ const NO_SESSION: Duration = Duration::ZERO;
 /// # }
 /// ```
 ///
-/// Killed anywhere and started again, this program stores each line once. It may begin where it likes at or below
+/// If this program is killed and restarted, it still stores each line once. It can resume at any number up to
 /// [`Producer::last_sequence`] + 1.
 ///
-/// A refusal is an answer too: its number is used up, and a repeat is refused alike.
+/// A refused request uses up its number, and a retry is refused in the same way.
 ///
-/// Whoever opens the producer next, in this process or another one, goes on in its place: this one is refused with
-/// `PRODUCER_FENCED` for good. With `PRODUCER_EXPIRED` its record is gone. In both cases what was sent and not answered may be
-/// stored, and is told [`PublishError::Unknown`].
+/// When the producer is opened again, in this process or another, this instance fails permanently with
+/// `PRODUCER_FENCED`. If the producer has expired or was deleted, it fails with `PRODUCER_EXPIRED`. In both cases,
+/// unconfirmed messages that may have been stored fail with [`PublishError::Unknown`].
 ///
-/// Cheap to clone; clones share one order, one window and the numbers.
+/// Cheap to clone. Clones share their message order, window and sequence numbers.
 #[derive(Clone, Debug)]
 pub struct Producer {
-    lane: Lane,
+    shard_publisher: ShardPublisher,
     epoch: u64,
     last_sequence: u64,
 }
 
-/// A confirmation, and the number of its request. Resolves as the confirmation does.
+/// A confirmation with the sequence number of its request. Resolves to the result of the confirmation.
 #[derive(Debug)]
-pub struct Numbered<C> {
+pub struct Sequenced<C> {
     sequence: u64,
     confirmation: C,
 }
 
-impl<C> Numbered<C> {
-    /// The request's number: under it its answer can be asked for again, by [`Producer::publish_at`] with the same messages.
+impl<C> Sequenced<C> {
+    /// The request's sequence number. To get the result again, pass it to [`Producer::publish_at`] with the same
+    /// messages.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 }
 
-impl<C: Future + Unpin> Future for Numbered<C> {
+impl<C: Future + Unpin> Future for Sequenced<C> {
     type Output = C::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -83,19 +89,19 @@ impl<C: Future + Unpin> Future for Numbered<C> {
 }
 
 impl Client {
-    /// Opens a producer, or goes on with it; its former owner is fenced. A producer is one of one shard: in a namespace with several
-    /// the client must be for one ([`Client::on_shard`]), and what it publishes must belong there (`WRONG_SHARD`).
+    /// Opens or resumes a producer, and fences its previous instance. A producer belongs to one shard. If the namespace
+    /// has several, select one with [`Client::on_shard`], and publish only messages that belong on it (`WRONG_SHARD`).
     ///
     /// # Errors
-    /// [`CallError`]: `LIMIT_REACHED`, `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, `PRODUCER_FENCED` when it was opened
-    /// elsewhere meanwhile, or no answer.
+    /// [`CallError`]: `LIMIT_REACHED`, `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, `PRODUCER_FENCED` if another instance
+    /// opened it concurrently, or no answer.
     pub async fn producer(&self, name: &str, options: ProducerOptions) -> Result<Producer, CallError> {
         let request = v1::OpenProducerRequest {
-            namespace: self.here(),
+            namespace: self.namespace_name(),
             topic: String::new(),
             shard: self.shard(),
             producer: name.to_owned(),
-            instance: self.draw_identity(),
+            instance: self.random_identity(),
             timeout_ms: u64::try_from(options.expiry.as_millis()).unwrap_or(u64::MAX),
         };
         let opened = self.call(request, |channel, request| async move {
@@ -110,31 +116,34 @@ impl Client {
             window_messages,
             window_bytes,
             timeout,
-            session_timeout: NO_SESSION,
+            session_timeout: SESSION_TIMEOUT_UNUSED,
             prefer_leader,
         };
         let (session, last_sequence) = (SessionId::new(opened.session), opened.last_sequence);
-        let queue = Queue::numbered(last_sequence, mandatory);
+        let queue = Queue::for_producer(last_sequence, mandatory);
         let window = Arc::new(Window::new(&options));
-        let lane = Lane::spawn(self.clone(), options, window, queue, Some((session, opened.leader)));
-        Ok(Producer { lane, epoch: opened.epoch, last_sequence })
+        let shard_publisher =
+            ShardPublisher::spawn(self.clone(), options, window, queue, Some((session, opened.leader)));
+        Ok(Producer { shard_publisher, epoch: opened.epoch, last_sequence })
     }
 }
 
 impl Producer {
-    /// How often the producer was opened since its record began.
+    /// Number of times that the producer has been opened, including this time.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// The number of its newest request, stored or refused, when it was opened; 0 when there was none.
+    /// The last sequence number that had been used, by a stored or refused request, when the producer was opened. 0 if
+    /// none.
     #[must_use]
     pub fn last_sequence(&self) -> u64 {
         self.last_sequence
     }
 
-    /// Publishes messages to one topic under the next number, all or none, and waits until they are durable and routed.
+    /// Publishes messages to one topic atomically with the next sequence number, and waits until they are durable and
+    /// routed.
     ///
     /// # Errors
     /// [`PublishError`]; its variants say whether the messages may be stored.
@@ -146,10 +155,11 @@ impl Producer {
         self.send(topic, messages).await?.await
     }
 
-    /// Publishes under a number that may have been used before: then the answer is the first one, whatever is given here.
+    /// Publishes with a given sequence number. If the number was already used, returns the original result and ignores
+    /// `messages`.
     ///
     /// # Errors
-    /// [`PublishError`]; `Duplicate` when the number was used so long ago that its answer is gone.
+    /// [`PublishError`]; `Duplicate` if the number was already used and its result is no longer cached.
     pub async fn publish_at(
         &self,
         sequence: u64,
@@ -159,41 +169,42 @@ impl Producer {
         self.send_at(sequence, topic, messages).await?.await
     }
 
-    /// Puts messages in line under the next number, waiting for room in the window. Keep many to publish in a pipeline.
+    /// Queues messages with the next sequence number, waiting for room in the window. To pipeline, await the
+    /// confirmations later.
     ///
     /// # Errors
-    /// What can be refused without asking; then no number is used. `NotSent` when the window has no room for the producer's
-    /// whole timeout.
+    /// `Refused` if local validation fails, which uses up no number. `NotSent` if the window stays full for the
+    /// producer's timeout.
     pub async fn send(
         &self,
         topic: &str,
         messages: impl IntoIterator<Item = Message>,
-    ) -> Result<Numbered<Confirmation>, PublishError> {
-        self.put(None, topic, messages).await
+    ) -> Result<Sequenced<Confirmation>, PublishError> {
+        self.enqueue(None, topic, messages).await
     }
 
-    /// The same under a number that may have been used before, or is the next one.
+    /// Like [`Producer::send`], with a given sequence number: the next one, or one that was already used.
     ///
     /// # Errors
-    /// As for [`Producer::send`]; `INVALID_ARGUMENT` for a number that would leave out the next one.
+    /// As for [`Producer::send`]; `INVALID_ARGUMENT` if the number would leave a gap.
     pub async fn send_at(
         &self,
         sequence: u64,
         topic: &str,
         messages: impl IntoIterator<Item = Message>,
-    ) -> Result<Numbered<Confirmation>, PublishError> {
-        self.put(Some(sequence), topic, messages).await
+    ) -> Result<Sequenced<Confirmation>, PublishError> {
+        self.enqueue(Some(sequence), topic, messages).await
     }
 
-    /// Does a commit under the next number: see [`Publisher::commit`].
+    /// Applies a commit with the next sequence number.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Publisher::commit`](crate::Publisher::commit).
     pub async fn commit(&self, commit: Commit) -> Result<Vec<Receipt>, PublishError> {
         self.send_commit(None, commit).await?.await
     }
 
-    /// Puts a commit in line, under the next number or one that may have been used before.
+    /// Queues a commit with the given sequence number, or with the next one.
     ///
     /// # Errors
     /// As for [`Producer::send_at`].
@@ -201,56 +212,60 @@ impl Producer {
         &self,
         sequence: Option<u64>,
         commit: Commit,
-    ) -> Result<Numbered<CommitConfirmation>, PublishError> {
-        let number = |queue: &mut Queue| number(queue, sequence).map(Some);
-        let (commit, publishes) = Publishes::of(commit)?;
-        publishes.settled_on()?;
-        let (confirmation, sequence) = self.lane.commit(commit, publishes, number).await?;
-        Ok(Numbered { sequence: sequence.unwrap_or_default(), confirmation })
+    ) -> Result<Sequenced<CommitConfirmation>, PublishError> {
+        let assign_sequence = |queue: &mut Queue| assign_sequence(queue, sequence).map(Some);
+        let (commit, publishes) = CommitMessages::from_commit(commit)?;
+        publishes.settlement_shard()?;
+        let (confirmation, sequence) =
+            self.shard_publisher.commit(commit, publishes, assign_sequence).await?;
+        Ok(Sequenced { sequence: sequence.unwrap_or_default(), confirmation })
     }
 
-    /// Waits until it was told of everything that was published before what became of it: stored, refused, or not known in time.
+    /// Waits until every earlier request has been confirmed, has been refused, or has timed out.
     pub async fn flush(&self) {
-        self.lane.flush().await;
+        self.shard_publisher.flush().await;
     }
 
-    async fn put(
+    async fn enqueue(
         &self,
         at: Option<u64>,
         topic: &str,
         messages: impl IntoIterator<Item = Message>,
-    ) -> Result<Numbered<Confirmation>, PublishError> {
+    ) -> Result<Sequenced<Confirmation>, PublishError> {
         let messages: Vec<v1::Message> =
-            messages.into_iter().map(|message| checked(topic, message)).collect::<Result<_, _>>()?;
-        let most = self.lane.window().messages_max();
+            messages.into_iter().map(|message| validate_message(topic, message)).collect::<Result<_, _>>()?;
+        let most = self.shard_publisher.window().messages_max();
         if messages.is_empty() || messages.len() > most {
-            let text =
-                format!("the request has {} messages; it must have 1 to {most}, the window", messages.len());
+            let text = format!(
+                "the request has {} messages; it must have 1 to {most} (the window size)",
+                messages.len()
+            );
             return Err(invalid(text));
         }
         let mut bytes = 0;
         for message in &messages {
             bytes += encoded_bytes(message)?;
         }
-        check_request("request", bytes + messages.len() * PER_MESSAGE_BYTES)?;
-        let room = (messages.len(), bytes);
-        self.lane.window().reserve(room.0, room.1).await?;
-        let (told, confirmed) = oneshot::channel();
-        let sequence = self.lane.put(room, Confirm::Messages(told), |queue, waiter| {
-            let sequence = number(queue, at)?;
-            Ok((queue.put_numbered(sequence, topic, &messages, waiter), sequence))
-        })?;
-        Ok(Numbered { sequence, confirmation: Confirmation(confirmed) })
+        check_request_size("request", bytes + messages.len() * PER_MESSAGE_BYTES)?;
+        let permits = (messages.len(), bytes);
+        self.shard_publisher.window().reserve(permits.0, permits.1).await?;
+        let (sender, confirmed) = oneshot::channel();
+        let sequence =
+            self.shard_publisher.enqueue(permits, ConfirmSender::Messages(sender), |queue, waiter| {
+                let sequence = assign_sequence(queue, at)?;
+                Ok((queue.put_numbered(sequence, topic, &messages, waiter), sequence))
+            })?;
+        Ok(Sequenced { sequence, confirmation: Confirmation(confirmed) })
     }
 }
 
-fn number(queue: &mut Queue, at: Option<u64>) -> Result<u64, PublishError> {
+fn assign_sequence(queue: &mut Queue, at: Option<u64>) -> Result<u64, PublishError> {
     if at == Some(0) {
-        return Err(invalid("the number is 0; the first one is 1".to_owned()));
+        return Err(invalid("sequence number 0 is invalid: numbers start at 1".to_owned()));
     }
-    queue.number(at).map_err(|gap| {
+    queue.assign_sequence(at).map_err(|gap| {
         let (at, next) = (at.unwrap_or_default(), gap.next);
-        invalid(format!("the number is {at}, and the next one is {next}: none may be left out"))
+        invalid(format!("sequence number {at} would leave a gap: the next one is {next}"))
     })
 }
 

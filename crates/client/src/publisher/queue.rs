@@ -1,8 +1,8 @@
-//! Messages that wait to be sent, as the batches in which they will be.
+//! The queue of messages that have not been sent yet, grouped into batches. Each batch becomes one request.
 
 use super::batch::{Batch, Waiter};
-use super::told::Told;
-use super::{Encoded, Room};
+use super::flush::FlushTracker;
+use super::{Encoded, Permits};
 use crate::error::PublishError;
 use bytes::BytesMut;
 use quorate_wire::v1;
@@ -10,39 +10,40 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Batches in order; only the last one grows.
+/// Batches in publish order. Only the last one grows.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     batches: VecDeque<Batch>,
     arena: BytesMut,
-    pub(super) told: Arc<Told>,
-    /// No handle is left: nothing will be added.
+    pub(super) flush_tracker: Arc<FlushTracker>,
+    /// All handles were dropped, so no more messages will be added.
     pub(super) closed: bool,
-    /// The next number of a producer; nothing where the numbers are the task's business.
+    /// A producer's next sequence number. `None` for a publisher, whose task assigns the numbers.
     next_sequence: Option<u64>,
     mandatory: bool,
 }
 
-/// A number that would leave out the one before it.
+/// The requested sequence number would leave a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Gap {
-    /// The next number.
+    /// The next valid sequence number.
     pub(super) next: u64,
 }
 
 impl Queue {
-    /// An empty one. `mandatory`: what is for no subscription is refused.
+    /// Creates an empty queue. With `mandatory`, messages that match no subscription are refused.
     pub(super) fn new(mandatory: bool) -> Self {
         Self { mandatory, ..Self::default() }
     }
 
-    /// For a producer that goes on after this number: what it hands over together is a request of its own.
-    pub(super) fn numbered(last_sequence: u64, mandatory: bool) -> Self {
+    /// Creates the queue of a producer that continues after `last_sequence`. Each publish call is a separate request.
+    pub(super) fn for_producer(last_sequence: u64, mandatory: bool) -> Self {
         Self { next_sequence: Some(last_sequence.saturating_add(1)), ..Self::new(mandatory) }
     }
 
-    /// The number of what is put in line now: the next one, or the one that is given, which may be an older one.
-    pub(super) fn number(&mut self, at: Option<u64>) -> Result<u64, Gap> {
+    /// Returns the sequence number for a producer's request: `at` if given, which may be an old number, or else the
+    /// next one.
+    pub(super) fn assign_sequence(&mut self, at: Option<u64>) -> Result<u64, Gap> {
         let next = self.next_sequence.unwrap_or(1);
         let sequence = at.unwrap_or(next);
         if sequence > next {
@@ -52,7 +53,8 @@ impl Queue {
         Ok(sequence)
     }
 
-    /// Adds messages that were handed over together, as the request with this number. Says whether the queue was empty.
+    /// Adds the messages of one call as a separate request with this sequence number. Returns whether the queue was
+    /// empty.
     pub(super) fn put_numbered(
         &mut self,
         sequence: u64,
@@ -60,13 +62,13 @@ impl Queue {
         messages: &[v1::Message],
         waiter: Waiter,
     ) -> bool {
-        let waiter = waiter.in_line(&self.told);
-        let mut batch = Batch::alone(waiter, Some(sequence), self.mandatory);
+        let waiter = waiter.register(&self.flush_tracker);
+        let mut batch = Batch::sealed(waiter, Some(sequence), self.mandatory);
         batch.add(topic, messages, &mut self.arena);
         self.push(batch)
     }
 
-    /// Adds messages that were handed over together. Says whether the queue was empty.
+    /// Adds the messages of one call to the last batch, or to a new one. Returns whether the queue was empty.
     pub(super) fn put(
         &mut self,
         topic: &str,
@@ -74,17 +76,18 @@ impl Queue {
         bytes: usize,
         waiter: Waiter,
     ) -> bool {
-        let (first, waiter) = (self.batches.is_empty(), waiter.in_line(&self.told));
-        if !self.batches.back().is_some_and(|b| b.takes(topic, messages.len(), bytes)) {
+        let (was_empty, waiter) = (self.batches.is_empty(), waiter.register(&self.flush_tracker));
+        if !self.batches.back().is_some_and(|b| b.has_room_for(topic, messages.len(), bytes)) {
             self.batches.push_back(Batch::new(self.mandatory));
         }
         if let Some(batch) = self.batches.back_mut() {
             batch.put(topic, messages, bytes, waiter, &mut self.arena);
         }
-        first
+        was_empty
     }
 
-    /// Adds a commit, as a request of its own, under a producer's number if there is one. Says whether the queue was empty.
+    /// Adds a commit as a separate request, with a producer's sequence number if given. Returns whether the queue was
+    /// empty.
     pub(super) fn put_commit(
         &mut self,
         sequence: Option<u64>,
@@ -92,7 +95,8 @@ impl Queue {
         publishes: &[(String, v1::Message)],
         waiter: Waiter,
     ) -> bool {
-        let mut batch = Batch::alone(waiter.in_line(&self.told), sequence, self.mandatory).committing(commit);
+        let mut batch =
+            Batch::sealed(waiter.register(&self.flush_tracker), sequence, self.mandatory).with_commit(commit);
         for (topic, message) in publishes {
             batch.add(topic, std::slice::from_ref(message), &mut self.arena);
         }
@@ -100,9 +104,9 @@ impl Queue {
     }
 
     fn push(&mut self, batch: Batch) -> bool {
-        let first = self.batches.is_empty();
+        let was_empty = self.batches.is_empty();
         self.batches.push_back(batch);
-        first
+        was_empty
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -113,12 +117,12 @@ impl Queue {
         self.batches.front().and_then(Batch::first_topic)
     }
 
-    /// Whether the first batch can grow no more.
+    /// Whether the first batch can no longer grow.
     pub(super) fn is_first_full(&self) -> bool {
         self.batches.len() > 1 || self.batches.front().is_some_and(Batch::is_full)
     }
 
-    /// Whether all that waits is one small batch that may still grow.
+    /// Whether the queue holds only one small batch that can still grow.
     pub(super) fn is_small(&self) -> bool {
         self.batches.front().is_some_and(Batch::is_small) && !self.closed && !self.is_first_full()
     }
@@ -127,34 +131,36 @@ impl Queue {
         self.batches.pop_front()
     }
 
-    /// All that waits.
+    /// Removes all batches.
     pub(super) fn take_all(&mut self) -> VecDeque<Batch> {
         std::mem::take(&mut self.batches)
     }
 
-    /// Takes out what was not sent in time, tells it so, and says what room becomes free. What has its number stays,
-    /// for it will be sent: its waiters are told `sent`.
-    pub(super) fn expire(&mut self, now: Instant, sent: &PublishError, unsent: &PublishError) -> Room {
-        let mut room = Room::default();
+    /// Fails timed-out messages with `unsent`, removes them, and returns their window capacity. A producer's messages
+    /// fail with `sent` instead and stay queued, because their sequence numbers are taken.
+    pub(super) fn expire(&mut self, now: Instant, sent: &PublishError, unsent: &PublishError) -> Permits {
+        let mut permits = Permits::default();
         if self.next_sequence.is_some() {
             let late = |batch: &&mut Batch| batch.waiters.first().is_some_and(|w| w.deadline <= now);
-            self.batches.iter_mut().take_while(late).for_each(|batch| batch.tell_late(now, sent));
-            return room;
+            self.batches.iter_mut().take_while(late).for_each(|batch| batch.fail_timed_out(now, sent));
+            return permits;
         }
         while let Some(batch) = self.batches.front_mut() {
-            room += batch.expire(now, unsent);
+            permits += batch.expire(now, unsent);
             if !batch.waiters.is_empty() {
                 break;
             }
             self.batches.pop_front();
         }
-        room
+        permits
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::batch::{ALONE_BYTES, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Confirm, SMALL_BYTES};
+    use super::super::batch::{
+        BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConfirmSender, SEPARATE_REQUEST_BYTES, SMALL_BYTES,
+    };
     use super::*;
     use crate::message::Receipt;
     use bytes::Bytes;
@@ -164,54 +170,65 @@ mod tests {
     use tokio::sync::oneshot;
 
     #[test]
-    fn what_is_mandatory_is_refused_by_itself_and_what_is_committed_together() {
+    fn mandatory_messages_have_separate_outcomes_except_in_a_commit() {
         let deadline = Instant::now();
         for (mandatory, parts) in [(false, 1), (true, 3)] {
             let mut queue = Queue::new(mandatory);
-            let told: Vec<_> = (0..3).map(|_| put(&mut queue, "a", 1, deadline)).collect();
+            let confirmations: Vec<_> = (0..3).map(|_| put(&mut queue, "a", 1, deadline)).collect();
             let request = queue.take().unwrap().request();
-            assert_eq!((request.mandatory, 1 + request.more.len()), (mandatory, parts));
-            assert!(request.more.iter().all(|more| more.mandatory == mandatory && more.messages.len() == 1));
-            drop(told);
-            let told = put_commit(&mut queue, &["a", "a", "b"], deadline);
+            assert_eq!((request.mandatory, 1 + request.extra_topics.len()), (mandatory, parts));
+            assert!(
+                request
+                    .extra_topics
+                    .iter()
+                    .all(|more| more.mandatory == mandatory && more.messages.len() == 1)
+            );
+            drop(confirmations);
+            let confirmation = put_commit(&mut queue, &["a", "a", "b"], deadline);
             let request = queue.take().unwrap().request();
-            assert_eq!((request.mandatory, request.messages.len(), request.more.len()), (mandatory, 2, 1));
-            drop(told);
-            // Of a producer what has one number.
-            let mut queue = Queue::numbered(0, mandatory);
-            let (confirm, told) = oneshot::channel();
-            let waiter = Waiter::new(2, 1, deadline, Confirm::Messages(confirm));
+            assert_eq!(
+                (request.mandatory, request.messages.len(), request.extra_topics.len()),
+                (mandatory, 2, 1)
+            );
+            drop(confirmation);
+            // For a producer, the messages of one sequence number are refused together.
+            let mut queue = Queue::for_producer(0, mandatory);
+            let (confirm, confirmation) = oneshot::channel();
+            let waiter = Waiter::new(2, 1, deadline, ConfirmSender::Messages(confirm));
             queue.put_numbered(1, "a", &[v1::Message::default(), v1::Message::default()], waiter);
             let request = queue.take().unwrap().request();
-            assert_eq!((request.mandatory, request.messages.len(), request.more.len()), (mandatory, 2, 0));
-            drop(told);
+            assert_eq!(
+                (request.mandatory, request.messages.len(), request.extra_topics.len()),
+                (mandatory, 2, 0)
+            );
+            drop(confirmation);
         }
     }
 
     #[test]
-    fn what_has_an_id_is_a_publish_of_its_own_also_in_a_commit() {
+    fn message_with_id_has_its_own_run() {
         let deadline = Instant::now();
         let message = |id: &str| v1::Message { message_id: id.to_owned(), ..Default::default() };
         let ids = ["", "", "x", "", "", "y", "z"];
         let mut queue = Queue::default();
-        let mut told = Vec::new();
+        let mut confirmations = Vec::new();
         for id in ids {
             let (confirm, confirmed) = oneshot::channel();
-            let waiter = Waiter::new(1, 1, deadline, Confirm::Messages(confirm));
+            let waiter = Waiter::new(1, 1, deadline, ConfirmSender::Messages(confirm));
             queue.put("a", &[message(id)], 1, waiter);
-            told.push(confirmed);
+            confirmations.push(confirmed);
         }
         let (confirm, confirmed) = oneshot::channel();
-        let waiter = Waiter::new(7, 1, deadline, Confirm::Commit(confirm));
+        let waiter = Waiter::new(7, 1, deadline, ConfirmSender::Commit(confirm));
         let publishes = ids.map(|id| ("a".to_owned(), message(id)));
         queue.put_commit(None, v1::Commit::default(), &publishes, waiter);
         for _ in 0..2 {
             let request = queue.take().unwrap().request();
-            let parts =
-                std::iter::once(&request.messages).chain(request.more.iter().map(|more| &more.messages));
+            let parts = std::iter::once(&request.messages)
+                .chain(request.extra_topics.iter().map(|more| &more.messages));
             assert_eq!(parts.map(Vec::len).collect::<Vec<_>>(), [2, 1, 2, 1, 1]);
         }
-        drop((told, confirmed));
+        drop((confirmations, confirmed));
     }
 
     fn put(
@@ -223,7 +240,7 @@ mod tests {
         let (confirm, confirmed) = oneshot::channel();
         let message = v1::Message { payload: Bytes::from(vec![7; payload]), ..Default::default() };
         let bytes = message.encoded_len();
-        let waiter = Waiter::new(1, 1, deadline, Confirm::Messages(confirm));
+        let waiter = Waiter::new(1, 1, deadline, ConfirmSender::Messages(confirm));
         queue.put(topic, &[message], bytes, waiter);
         confirmed
     }
@@ -233,19 +250,19 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_ends_with_its_count_and_its_bytes() {
+    fn batch_is_limited_by_count_and_bytes() {
         let now = Instant::now();
         let mut queue = Queue::default();
         (0..BATCH_MESSAGES_MAX + 1).for_each(|_| drop(put(&mut queue, "a", 10, now)));
         assert_eq!(sizes(&mut queue), [BATCH_MESSAGES_MAX, 1]);
         (0..40).for_each(|_| drop(put(&mut queue, "a", 60_000, now)));
         assert!(sizes(&mut queue).iter().all(|&n| n * 60_000 <= BATCH_BYTES_MAX));
-        [10, ALONE_BYTES, 10].into_iter().for_each(|bytes| drop(put(&mut queue, "a", bytes, now)));
+        [10, SEPARATE_REQUEST_BYTES, 10].into_iter().for_each(|bytes| drop(put(&mut queue, "a", bytes, now)));
         assert_eq!(sizes(&mut queue), [1, 1, 1]);
     }
 
     #[test]
-    fn messages_to_several_topics_share_a_request_in_their_order_and_only_neighbours_share_a_topic() {
+    fn request_keeps_message_order_across_topics() {
         let now = Instant::now();
         let mut queue = Queue::default();
         for (payload, topic) in (1..).zip(["a", "a", "b", "a", "c", "c"]) {
@@ -253,21 +270,23 @@ mod tests {
         }
         let mut batch = queue.take().unwrap();
         assert!(queue.is_empty());
-        let told = |request: v1::PublishRequest| {
+        let topics_of = |request: v1::PublishRequest| {
             let first = (request.topic, request.messages);
-            let more =
-                request.more.into_iter().map(|m| (String::from_utf8(m.topic.to_vec()).unwrap(), m.messages));
+            let more = request
+                .extra_topics
+                .into_iter()
+                .map(|m| (String::from_utf8(m.topic.to_vec()).unwrap(), m.messages));
             let sizes = |messages: Vec<Encoded>| messages.iter().map(|m| m.len() - 2).collect::<Vec<_>>();
             let all = std::iter::once(first).chain(more);
             all.map(|(topic, messages)| (topic, sizes(messages))).collect::<Vec<_>>()
         };
         let expected = [("a", vec![1, 2]), ("b", vec![3]), ("a", vec![4]), ("c", vec![5, 6])];
-        assert_eq!(told(batch.request()), expected.map(|(topic, sizes)| (topic.to_owned(), sizes)));
-        // Those whose time is over go with their topics.
+        assert_eq!(topics_of(batch.request()), expected.map(|(topic, sizes)| (topic.to_owned(), sizes)));
+        // Expiring messages also removes their topics from the request.
         batch.waiters.iter_mut().skip(4).for_each(|waiter| waiter.deadline += Duration::from_secs(9));
         let error = PublishError::NotSent { after: Duration::from_secs(1), last: None };
-        assert_eq!(batch.expire(now, &error), Room { messages: 4, bytes: 4 });
-        assert_eq!(told(batch.request()), [("c".to_owned(), vec![5, 6])]);
+        assert_eq!(batch.expire(now, &error), Permits { messages: 4, bytes: 4 });
+        assert_eq!(topics_of(batch.request()), [("c".to_owned(), vec![5, 6])]);
     }
 
     #[test]
@@ -279,10 +298,10 @@ mod tests {
         let refused = PublishError::Refused(Refusal::new(Reason::TopicNotFound, "no"));
         let at = |first_offset| Ok(v1::Receipt { first_offset, ..Default::default() });
         let outcomes = [at(7), Err(refused.clone()), at(40)];
-        assert_eq!(queue.take().unwrap().tell_each(outcomes), Room { messages: 6, bytes: 6 });
-        let told: Vec<_> =
+        assert_eq!(queue.take().unwrap().complete_each(outcomes), Permits { messages: 6, bytes: 6 });
+        let results: Vec<_> =
             waiters.into_iter().map(|mut w| w.try_recv().unwrap().map(|receipt| receipt.offset)).collect();
-        assert_eq!(told, [Ok(7), Ok(8), Err(refused), Ok(40), Ok(41), Ok(42)]);
+        assert_eq!(results, [Ok(7), Ok(8), Err(refused), Ok(40), Ok(41), Ok(42)]);
     }
 
     fn put_commit(
@@ -293,70 +312,75 @@ mod tests {
         let (confirm, confirmed) = oneshot::channel();
         let publishes: Vec<_> = topics.iter().map(|t| ((*t).to_owned(), v1::Message::default())).collect();
         let count = u32::try_from(topics.len().max(1)).unwrap();
-        let waiter = Waiter::new(count, 1, deadline, Confirm::Commit(confirm));
+        let waiter = Waiter::new(count, 1, deadline, ConfirmSender::Commit(confirm));
         queue.put_commit(None, v1::Commit::default(), &publishes, waiter);
         confirmed
     }
 
     #[test]
-    fn a_commit_is_a_request_of_its_own_with_a_receipt_for_each_topic() {
+    fn commit_is_a_separate_request_with_a_receipt_per_topic() {
         let now = Instant::now();
         let mut queue = Queue::default();
         drop(put(&mut queue, "a", 1, now));
-        let mut told = put_commit(&mut queue, &["a", "a", "b"], now);
+        let mut confirmation = put_commit(&mut queue, &["a", "a", "b"], now);
         let mut only_settles = put_commit(&mut queue, &[], now);
         drop(put(&mut queue, "a", 1, now));
         let batches: Vec<Batch> = std::iter::from_fn(|| queue.take()).collect();
-        let sizes: Vec<_> = batches.iter().map(|b| (b.messages.len(), b.outcomes())).collect();
+        let sizes: Vec<_> = batches.iter().map(|b| (b.messages.len(), b.outcome_count())).collect();
         assert_eq!(sizes, [(1, 1), (3, 2), (0, 1), (1, 1)]);
         let commits: Vec<_> = batches.iter().map(|b| b.request().commit.is_some()).collect();
         assert_eq!(commits, [false, true, true, false]);
         let mut batches = batches.into_iter().skip(1);
         let at = |first_offset, count| Ok(v1::Receipt { first_offset, count, ..Default::default() });
-        assert_eq!(batches.next().unwrap().tell_each([at(7, 2), at(0, 1)]), Room { messages: 3, bytes: 1 });
-        let receipts = told.try_recv().unwrap().unwrap();
+        assert_eq!(
+            batches.next().unwrap().complete_each([at(7, 2), at(0, 1)]),
+            Permits { messages: 3, bytes: 1 }
+        );
+        let receipts = confirmation.try_recv().unwrap().unwrap();
         assert_eq!(receipts.iter().map(|r| (r.offset, r.count)).collect::<Vec<_>>(), [(7, 2), (0, 1)]);
         let refused = PublishError::Refused(Refusal::new(Reason::StaleLease, "no"));
-        assert_eq!(batches.next().unwrap().tell_all(&refused), Room { messages: 1, bytes: 1 });
+        assert_eq!(batches.next().unwrap().fail_all(&refused), Permits { messages: 1, bytes: 1 });
         assert_eq!(only_settles.try_recv().unwrap(), Err(refused));
     }
 
     #[test]
-    fn a_commit_that_was_not_sent_in_time_is_taken_out_and_told_so() {
+    fn unsent_commit_expires() {
         let now = Instant::now();
         let mut queue = Queue::default();
-        let mut told = [put_commit(&mut queue, &["a"], now), put_commit(&mut queue, &[], now)];
+        let mut confirmations = [put_commit(&mut queue, &["a"], now), put_commit(&mut queue, &[], now)];
         let error = PublishError::NotSent { after: Duration::from_secs(1), last: None };
-        assert_eq!(queue.expire(now, &error, &error), Room { messages: 2, bytes: 2 });
-        assert!(queue.is_empty() && told.iter_mut().all(|t| t.try_recv().unwrap() == Err(error.clone())));
+        assert_eq!(queue.expire(now, &error, &error), Permits { messages: 2, bytes: 2 });
+        assert!(
+            queue.is_empty() && confirmations.iter_mut().all(|t| t.try_recv().unwrap() == Err(error.clone()))
+        );
     }
 
     #[test]
-    fn what_is_small_may_grow_until_it_is_full_or_nothing_more_comes() {
+    fn small_batch_can_grow_until_full_or_closed() {
         let now = Instant::now();
         let mut queue = Queue::default();
-        assert!(!queue.is_small(), "there is nothing");
-        let mut told = vec![put(&mut queue, "a", 1, now)];
+        assert!(!queue.is_small(), "the queue is empty");
+        let mut confirmations = vec![put(&mut queue, "a", 1, now)];
         assert!(queue.is_small());
         queue.closed = true;
         assert!(!queue.is_small());
         queue.closed = false;
-        told.push(put(&mut queue, "a", SMALL_BYTES, now));
+        confirmations.push(put(&mut queue, "a", SMALL_BYTES, now));
         assert!(!queue.is_small());
         queue.take();
         let committed = put_commit(&mut queue, &["a"], now);
         assert!(!queue.is_small(), "a commit is a request of its own");
-        drop((told, committed));
+        drop((confirmations, committed));
     }
 
     #[test]
-    fn what_was_not_sent_in_time_is_taken_out_and_told_so() {
+    fn unsent_message_expires() {
         let now = Instant::now();
         let mut queue = Queue::default();
         let mut early = put(&mut queue, "a", 1, now);
         let mut late = put(&mut queue, "a", 2, now + Duration::from_secs(9));
         let error = PublishError::NotSent { after: Duration::from_secs(1), last: None };
-        assert_eq!(queue.expire(now, &error, &error), Room { messages: 1, bytes: 1 });
+        assert_eq!(queue.expire(now, &error, &error), Permits { messages: 1, bytes: 1 });
         assert_eq!(early.try_recv().unwrap(), Err(error));
         assert!(late.try_recv().is_err());
         let batch = queue.take().unwrap();
@@ -369,7 +393,7 @@ mod tests {
         let mut queue = Queue::default();
         let waiters: Vec<_> = (0..3).map(|_| put(&mut queue, "a", 1, now)).collect();
         let receipt = v1::Receipt { first_offset: 40, count: 3, ..Default::default() };
-        assert_eq!(queue.take().unwrap().tell_each([Ok(receipt)]), Room { messages: 3, bytes: 3 });
+        assert_eq!(queue.take().unwrap().complete_each([Ok(receipt)]), Permits { messages: 3, bytes: 3 });
         let offsets: Vec<_> =
             waiters.into_iter().map(|mut w| w.try_recv().unwrap().unwrap().offset).collect();
         assert_eq!(offsets, [40, 41, 42]);

@@ -1,43 +1,44 @@
-//! What was numbered and is not answered yet: sent again, unchanged, until it is.
+//! Batches that have a sequence number but no result yet. They are resent unchanged on each new stream until they are
+//! answered.
 
 use super::Encoded;
-use super::Room;
+use super::Permits;
 use super::batch::Batch;
 use crate::error::PublishError;
-use quorate_types::probe;
+use quorate_types::simulation;
 use quorate_types::{Reason, Refusal, SessionId};
 use quorate_wire::v1;
 use std::collections::VecDeque;
 use tokio::time::Instant;
 
 #[derive(Debug)]
-struct Numbered {
+struct SequencedBatch {
     sequence: u64,
     batch: Batch,
-    /// On how many streams it was sent in this session.
-    sent: u32,
+    /// Number of streams on which the batch was sent in this session.
+    send_count: u32,
 }
 
-/// Numbered batches in order. The first `on_stream` of them have been sent on the present stream.
+/// Unconfirmed batches in order. The first `in_flight` of them have been sent on the current stream.
 #[derive(Debug, Default)]
 pub(super) struct Unconfirmed {
     session: Option<SessionId>,
     last_sequence: u64,
-    batches: VecDeque<Numbered>,
-    on_stream: usize,
+    batches: VecDeque<SequencedBatch>,
+    in_flight: usize,
 }
 
-/// What a request was answered.
+/// The result of a request.
 #[derive(Debug)]
 pub(super) enum Outcomes {
-    /// Nothing of it is stored.
+    /// The entire request failed.
     All(PublishError),
-    /// What became of the messages to each topic, in their order.
+    /// One outcome per topic, in request order.
     Each(Vec<Result<v1::Receipt, PublishError>>),
 }
 
 impl Outcomes {
-    /// Whether something was refused because it belongs on another shard.
+    /// Whether any message was refused with `WRONG_SHARD`.
     pub(super) fn has_wrong_shard(&self) -> bool {
         let is_wrong = |error: &PublishError| matches!(error, PublishError::Refused(refusal) if refusal.reason == Reason::WrongShard);
         match self {
@@ -47,9 +48,9 @@ impl Outcomes {
     }
 }
 
-/// An answer that does not fit what was sent: the stream cannot be trusted.
+/// A response does not match the oldest request in flight, so the stream cannot be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct OutOfStep;
+pub(super) struct UnexpectedResponse;
 
 impl Unconfirmed {
     pub(super) fn session(&self) -> Option<SessionId> {
@@ -60,40 +61,40 @@ impl Unconfirmed {
         self.batches.is_empty()
     }
 
-    /// How many are sent and not answered.
-    pub(super) fn on_stream(&self) -> usize {
-        self.on_stream
+    /// Number of requests that were sent on the current stream and not answered.
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight
     }
 
-    /// Bytes of the messages of the oldest, which is answered first.
+    /// Size of the messages in the oldest batch, which is answered first.
     pub(super) fn oldest_bytes(&self) -> usize {
         self.batches.front().map_or(0, |oldest| oldest.batch.messages.iter().map(Encoded::len).sum())
     }
 
-    /// A new conversation: everything unanswered is numbered anew.
+    /// Starts a new session, and renumbers all batches from 1.
     pub(super) fn open(&mut self, session: SessionId) {
         self.session = Some(session);
-        self.on_stream = 0;
+        self.in_flight = 0;
         self.last_sequence = 0;
-        for numbered in &mut self.batches {
+        for entry in &mut self.batches {
             self.last_sequence += 1;
-            numbered.sequence = self.last_sequence;
-            numbered.sent = 0;
+            entry.sequence = self.last_sequence;
+            entry.send_count = 0;
         }
     }
 
-    /// A producer's conversation: what comes has its numbers.
-    pub(super) fn of_producer(session: SessionId) -> Self {
+    /// Creates the state for a producer's session, whose batches already have sequence numbers.
+    pub(super) fn for_producer(session: SessionId) -> Self {
         Self { session: Some(session), ..Self::default() }
     }
 
-    /// The stream broke: everything is to be sent again.
+    /// Marks all batches for resending after the stream has broken.
     pub(super) fn rewind(&mut self) {
-        self.on_stream = 0;
-        if probe::planted("send again under a new number") {
-            for numbered in &mut self.batches {
+        self.in_flight = 0;
+        if simulation::bug_enabled("retry with a new sequence number") {
+            for entry in &mut self.batches {
                 self.last_sequence += 1;
-                numbered.sequence = self.last_sequence;
+                entry.sequence = self.last_sequence;
             }
         }
     }
@@ -101,114 +102,120 @@ impl Unconfirmed {
     pub(super) fn push(&mut self, batch: Batch) {
         self.last_sequence += 1;
         let sequence = batch.sequence.unwrap_or(self.last_sequence);
-        self.batches.push_back(Numbered { sequence, batch, sent: 0 });
+        self.batches.push_back(SequencedBatch { sequence, batch, send_count: 0 });
     }
 
-    /// Whether something numbered has yet to be sent on the present stream.
+    /// Whether a batch has yet to be sent on the current stream.
     pub(super) fn has_unsent(&self) -> bool {
-        self.on_stream < self.batches.len()
+        self.in_flight < self.batches.len()
     }
 
-    /// The next one to send; counts as sent from here on.
-    pub(super) fn next(&mut self, namespace: &str) -> Option<v1::PublishRequest> {
+    /// Returns the next request to send, and counts it as sent.
+    pub(super) fn next_request(&mut self, namespace: &str) -> Option<v1::PublishRequest> {
         let session = self.session?.get();
-        let numbered = self.batches.get_mut(self.on_stream)?;
-        self.on_stream += 1;
-        numbered.sent = numbered.sent.saturating_add(1);
+        let entry = self.batches.get_mut(self.in_flight)?;
+        self.in_flight += 1;
+        entry.send_count = entry.send_count.saturating_add(1);
         Some(v1::PublishRequest {
             namespace: namespace.to_owned(),
             session,
-            sequence: numbered.sequence,
-            ..numbered.batch.request()
+            sequence: entry.sequence,
+            ..entry.batch.request()
         })
     }
 
-    /// The first one was answered for good.
-    pub(super) fn answer(&mut self, sequence: u64, outcomes: Outcomes) -> Result<Room, OutOfStep> {
-        let fits = |n: &Numbered| match &outcomes {
+    /// Completes the oldest batch with its final result, and returns its window capacity.
+    pub(super) fn complete(
+        &mut self,
+        sequence: u64,
+        outcomes: Outcomes,
+    ) -> Result<Permits, UnexpectedResponse> {
+        let fits = |n: &SequencedBatch| match &outcomes {
             Outcomes::All(_) => n.sequence == sequence,
-            // Under a number that its user has used before, the answer is that to another request, whatever that was.
+            // A producer can reuse a number. The response then belongs to the original request, whose topics may
+            // differ.
             Outcomes::Each(_) if n.batch.sequence.is_some() => n.sequence == sequence,
-            Outcomes::Each(each) => n.sequence == sequence && n.batch.outcomes() == each.len(),
+            Outcomes::Each(each) => n.sequence == sequence && n.batch.outcome_count() == each.len(),
         };
-        if self.on_stream == 0 || !self.batches.front().is_some_and(fits) {
-            return Err(OutOfStep);
+        if self.in_flight == 0 || !self.batches.front().is_some_and(fits) {
+            return Err(UnexpectedResponse);
         }
-        let Some(numbered) = self.batches.pop_front() else { return Err(OutOfStep) };
-        self.on_stream -= 1;
+        let Some(entry) = self.batches.pop_front() else { return Err(UnexpectedResponse) };
+        self.in_flight -= 1;
         Ok(match outcomes {
-            Outcomes::All(error) => numbered.batch.tell_all(&error),
-            Outcomes::Each(each) => numbered.batch.tell_each(each),
+            Outcomes::All(error) => entry.batch.fail_all(&error),
+            Outcomes::Each(each) => entry.batch.complete_each(each),
         })
     }
 
-    /// The session is gone. What was sent on an earlier stream may have been stored then: nobody can know, and sending it
-    /// again may duplicate it, so it is told so. What was sent only on the present stream came after the end of the session and
-    /// is not stored: it is kept for the next session.
-    pub(super) fn lose_session(&mut self) -> Room {
+    /// Handles the loss of the session. Batches that were sent on an earlier stream may be stored, and resending could
+    /// duplicate them, so they fail with `Unknown`. Batches that were sent only on the current stream arrived after the
+    /// session had ended. They are not stored, and are resent in the next session.
+    pub(super) fn lose_session(&mut self) -> Permits {
         self.session = None;
-        self.give_up_doubtful()
+        self.fail_possibly_stored()
     }
 
-    /// Nothing can be done any more in the session of a producer, for this reason. What was sent on an earlier stream may have
-    /// been stored, as when another session is lost.
-    pub(super) fn end_producer(&mut self, refusal: &Refusal) -> Room {
-        let mut room = self.give_up_doubtful();
-        room += self.refuse(refusal);
-        room
+    /// Handles the end of a producer's session. Batches that were sent on an earlier stream fail with `Unknown`, and
+    /// the others with `refusal`.
+    pub(super) fn end_producer(&mut self, refusal: &Refusal) -> Permits {
+        let mut permits = self.fail_possibly_stored();
+        permits += self.refuse(refusal);
+        permits
     }
 
-    fn give_up_doubtful(&mut self) -> Room {
-        let on_stream = std::mem::take(&mut self.on_stream);
-        let earlier = |(at, n): (usize, &Numbered)| n.sent > u32::from(at < on_stream);
-        let doubtful = self.batches.iter().enumerate().take_while(|&numbered| earlier(numbered)).count();
-        let mut room = Room::default();
-        for numbered in self.batches.drain(..doubtful) {
-            probe::sometimes("publish unknown with its session");
-            let freed = numbered.batch.tell_all(&PublishError::Unknown);
-            room += freed;
+    fn fail_possibly_stored(&mut self) -> Permits {
+        let in_flight = std::mem::take(&mut self.in_flight);
+        let earlier = |(at, n): (usize, &SequencedBatch)| n.send_count > u32::from(at < in_flight);
+        let possibly_stored = self.batches.iter().enumerate().take_while(|&entry| earlier(entry)).count();
+        let mut permits = Permits::default();
+        for entry in self.batches.drain(..possibly_stored) {
+            simulation::reached("publish outcome lost with its session");
+            let freed = entry.batch.fail_all(&PublishError::Unknown);
+            permits += freed;
         }
-        room
+        permits
     }
 
-    /// No session can be had: what was not sent is refused.
-    pub(super) fn refuse(&mut self, refusal: &Refusal) -> Room {
-        let mut room = Room::default();
-        for numbered in self.batches.drain(..) {
-            let freed = numbered.batch.tell_all(&PublishError::Refused(refusal.clone()));
-            room += freed;
+    /// Fails all batches with `refusal`, because no session can be opened.
+    pub(super) fn refuse(&mut self, refusal: &Refusal) -> Permits {
+        let mut permits = Permits::default();
+        for entry in self.batches.drain(..) {
+            let freed = entry.batch.fail_all(&PublishError::Refused(refusal.clone()));
+            permits += freed;
         }
-        room
+        permits
     }
 
     pub(super) fn first_topic(&self) -> Option<Encoded> {
         self.batches.front().and_then(|n| n.batch.first_topic())
     }
 
-    /// Tells the waiters whose time is over. What was sent stays: leaving it out would leave a gap. What was not is taken out,
-    /// so that it is never stored, and the room that it held becomes free; but not of a producer, whose numbers are used.
-    pub(super) fn expire(&mut self, now: Instant, sent: &PublishError, unsent: &PublishError) -> Room {
-        let is_used = |n: &&Numbered| n.sent > 0 || n.batch.sequence.is_some();
+    /// Fails the messages that have timed out. Sent batches and a producer's batches stay, because removing them would
+    /// leave a gap in the sequence. Other messages are removed, so they are never stored. Returns the window capacity
+    /// of the removed messages.
+    pub(super) fn expire(&mut self, now: Instant, sent: &PublishError, unsent: &PublishError) -> Permits {
+        let is_used = |n: &&SequencedBatch| n.send_count > 0 || n.batch.sequence.is_some();
         let numbers_used = self.batches.iter().take_while(is_used).count();
-        for numbered in self.batches.iter_mut().take(numbers_used) {
-            for waiter in &mut numbered.batch.waiters {
+        for entry in self.batches.iter_mut().take(numbers_used) {
+            for waiter in &mut entry.batch.waiters {
                 if waiter.deadline > now {
-                    return Room::default();
+                    return Permits::default();
                 }
-                waiter.tell(Err(sent.clone()));
+                waiter.complete(Err(sent.clone()));
             }
         }
-        let mut room = Room::default();
-        while let Some(numbered) = self.batches.get_mut(numbers_used) {
-            room += numbered.batch.expire(now, unsent);
-            if !numbered.batch.waiters.is_empty() {
+        let mut permits = Permits::default();
+        while let Some(entry) = self.batches.get_mut(numbers_used) {
+            permits += entry.batch.expire(now, unsent);
+            if !entry.batch.waiters.is_empty() {
                 break;
             }
             self.batches.remove(numbers_used);
             self.last_sequence -= 1;
             self.batches.iter_mut().skip(numbers_used).for_each(|later| later.sequence -= 1);
         }
-        room
+        permits
     }
 }
 

@@ -1,72 +1,75 @@
-//! Reading topics without a subscription.
+//! [`Reader`] reads the retained messages of a topic without a subscription.
 
-mod part;
+mod shard_reader;
 
 use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::CallError;
-use crate::layout::is_elsewhere;
+use crate::layout::is_wrong_shard;
 use crate::message::{Message, numbered};
 use bytes::Bytes;
-use part::Part;
 use quorate_types::{Millis, Reason, Refusal};
 use quorate_wire::v1::reader_client::ReaderClient;
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use shard_reader::ShardReader;
 
-/// Where to begin.
+/// Where a [`Reader`] starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadFrom {
-    /// At the oldest message kept.
+    /// At the oldest retained message.
     #[default]
     Oldest,
-    /// At this offset, or the first one kept after it.
+    /// At the first retained message at or after this offset.
     Offset(u64),
     /// At the first message stored at this time or later.
     Time(Millis),
-    /// With the newest so many messages; of a topic that is spread, of each shard.
+    /// This many messages before the end. For a spread topic, the count applies to each shard.
     Newest(u64),
 }
 
-/// What to read.
+/// Selects the messages that [`Client::read`] returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// Where to begin.
+    /// Where to start.
     pub from: ReadFrom,
-    /// At most so many messages; `None`: to the end that the topic has now.
+    /// Maximum number of messages. `None`: read to the current end of the topic.
     pub limit: Option<u64>,
-    /// Wait until the replica has everything that was confirmed before.
+    /// Wait until the replica has applied everything that was confirmed before the call.
     pub linearizable: bool,
-    /// Only messages with exactly this key; the limit counts these. `ReadFrom::Newest` counts those of all keys.
+    /// Return only messages with exactly this key. `limit` counts matching messages, but `ReadFrom::Newest` counts all.
     pub key: Option<Bytes>,
 }
 
-/// A message as its topic keeps it.
+/// A message with its location in a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMessage {
-    /// Its offset.
+    /// Offset of the message in its topic.
     pub offset: u64,
-    /// The shard on which that is counted, where the reader was told one or reads several; else 0.
+    /// The shard that the offset refers to. 0 unless a shard was selected or the reader reads several.
     pub shard: u32,
-    /// When it was stored.
+    /// When the message was stored.
     pub timestamp: Millis,
     /// The message.
     pub message: Message,
 }
 
-/// Messages of a topic in order of their offsets. Goes on through another node when one fails.
+/// Reads the messages of a topic in offset order, and fails over to another node if necessary.
 ///
-/// A topic that is spread over several shards is read on all of them at once, unless the client is for one: by the times at which
-/// the messages were stored, as the shards have them, and of each shard in order of offsets.
+/// A spread topic is read from all shards, unless the client has selected one. The shards' messages are merged by
+/// timestamp, and each shard's messages stay in offset order.
+///
+/// The reader stops at the end that the topic had when the read started. After a failover, it stops at the end that the
+/// topic had at the failover, so it can also return newer messages.
 pub struct Reader {
     client: Client,
     topic: String,
     options: ReadOptions,
-    /// One for each shard that is read, with the next message of each, if it was fetched.
-    parts: Vec<(Part, Option<StoredMessage>)>,
-    /// Messages that are still wanted; `None`: all.
-    wanted: Option<u64>,
-    /// Something was handed out.
-    begun: bool,
+    /// One reader per shard, each with its next message if that has been fetched.
+    shard_readers: Vec<(ShardReader, Option<StoredMessage>)>,
+    /// Number of messages that remain of the limit. `None`: no limit.
+    remaining: Option<u64>,
+    /// `next` has returned at least once.
+    started: bool,
     ended: bool,
 }
 
@@ -74,8 +77,8 @@ pub(crate) fn client_of(channel: Channel) -> ReaderClient<Channel> {
     ReaderClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
 }
 
-/// The messages of a run, each decoded by itself.
-pub(crate) fn stored(
+/// Decodes the messages of a run. A malformed message does not affect the others.
+pub(crate) fn decode_run(
     shard: Option<u32>,
     run: v1::Run,
 ) -> impl Iterator<Item = Result<StoredMessage, Refusal>> {
@@ -91,66 +94,76 @@ pub(crate) fn stored(
 }
 
 impl Client {
-    /// Reads messages of a topic. Nothing is asked before the first call of [`Reader::next`].
+    /// Creates a reader for a topic. It sends no request until [`Reader::next`] is called.
     #[must_use]
     pub fn read(&self, topic: &str, options: ReadOptions) -> Reader {
-        let part = Part::new(self.clone(), topic, &options);
+        let part = ShardReader::new(self.clone(), topic, &options);
         Reader {
             client: self.clone(),
             topic: topic.to_owned(),
-            wanted: options.limit,
+            remaining: options.limit,
             ended: options.limit == Some(0),
             options,
-            parts: vec![(part, None)],
-            begun: false,
+            shard_readers: vec![(part, None)],
+            started: false,
         }
     }
 }
 
 impl Reader {
-    /// The next message; `None` at the end, and after an error. Cancel safe.
+    /// Returns the next message, or `None` at the end and after an error. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<StoredMessage, CallError>> {
         if self.ended {
             return None;
         }
-        let found = match self.fetch().await {
-            found if !self.begun && self.client.shard().is_none() && is_elsewhere(&found) => {
-                match self.spread(found).await {
+        let result = match self.fetch().await {
+            result if !self.started && self.client.shard().is_none() && is_wrong_shard(&result) => {
+                match self.read_all_shards(result).await {
                     Ok(()) => self.fetch().await,
                     Err(error) => Err(error),
                 }
             }
-            found => found,
+            result => result,
         };
-        self.begun = true;
-        if let Some(wanted) = &mut self.wanted {
-            *wanted = wanted.saturating_sub(1);
+        self.started = true;
+        if let Some(remaining) = &mut self.remaining {
+            *remaining = remaining.saturating_sub(1);
         }
-        let found = found.transpose();
-        self.ended = !matches!(found, Some(Ok(_))) || self.wanted == Some(0);
-        found
+        let result = result.transpose();
+        self.ended = !matches!(result, Some(Ok(_))) || self.remaining == Some(0);
+        result
     }
 
-    /// The earliest of the next messages of all parts.
+    /// Whether the reader merges the messages of several shards. This is known after the first call of [`Self::next`].
+    #[must_use]
+    pub fn merges_shards(&self) -> bool {
+        self.shard_readers.len() > 1
+    }
+
+    /// Returns the oldest of the shards' next messages.
     async fn fetch(&mut self) -> Result<Option<StoredMessage>, CallError> {
-        for (part, next) in &mut self.parts {
+        for (part, next) in &mut self.shard_readers {
             if next.is_none() {
                 *next = part.next().await.transpose()?;
             }
         }
         let time = |next: &Option<StoredMessage>| next.as_ref().map(|next| (next.timestamp, next.shard));
-        let nexts = self.parts.iter_mut().map(|(_, next)| next).filter(|next| next.is_some());
+        let nexts = self.shard_readers.iter_mut().map(|(_, next)| next).filter(|next| next.is_some());
         Ok(nexts.min_by_key(|next| time(next)).and_then(Option::take))
     }
 
-    /// The topic lies on several shards: all of them are read.
-    async fn spread(&mut self, refused: Result<Option<StoredMessage>, CallError>) -> Result<(), CallError> {
+    /// Switches to reading all shards after `WRONG_SHARD`. Offsets are per shard, so a read from an offset keeps the
+    /// error.
+    async fn read_all_shards(
+        &mut self,
+        refused: Result<Option<StoredMessage>, CallError>,
+    ) -> Result<(), CallError> {
         if matches!(self.options.from, ReadFrom::Offset(_)) {
             return refused.map(drop);
         }
-        let shards = self.client.each_shard().await?;
-        let part = |client| (Part::new(client, &self.topic, &self.options), None);
-        self.parts = shards.into_iter().map(part).collect();
+        let shards = self.client.shard_clients().await?;
+        let part = |client| (ShardReader::new(client, &self.topic, &self.options), None);
+        self.shard_readers = shards.into_iter().map(part).collect();
         Ok(())
     }
 }

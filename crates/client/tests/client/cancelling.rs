@@ -1,7 +1,7 @@
-//! Dropping `consume()` before it has returned.
+//! Tests that dropping `consume()` before it has returned detaches the consumer.
 
-use crate::consuming::SOON;
-use crate::fake::Fake;
+use crate::consuming::TIMEOUT;
+use crate::fake::FakeNode;
 use futures::future::{BoxFuture, Ready, ready};
 use quorate_client::{Client, ClientOptions, ConsumerOptions, v1};
 use std::convert::Infallible;
@@ -19,7 +19,7 @@ const SHARDS: u32 = 3;
 #[tokio::test]
 async fn dropping_consume_detaches_from_every_shard() {
     for silent_shard in 0..SHARDS {
-        let fake = Fake::default();
+        let fake = FakeNode::default();
         fake.state().silent_shard = Some(silent_shard);
         let options = ClientOptions { namespace: "shop".to_owned(), ..ClientOptions::default() };
         let client = Client::new(&[fake.serve().await], options).unwrap();
@@ -29,7 +29,7 @@ async fn dropping_consume_detaches_from_every_shard() {
             _ = client.consume("s", ConsumerOptions::default()) => panic!("one shard never answers"),
             _ = attached.wait_for(|count| *count == silent_shard + 1) => {}
         }
-        let detached = timeout(SOON, attached.wait_for(|count| *count == 0)).await.is_ok();
+        let detached = timeout(TIMEOUT, attached.wait_for(|count| *count == 0)).await.is_ok();
         assert!(detached, "consumers remain after the attach to shard {silent_shard} was dropped");
     }
 }

@@ -1,6 +1,6 @@
-//! What a consumer promises while its connections break.
+//! Tests for a consumer's guarantees when connections fail.
 
-use crate::fake::Fake;
+use crate::fake::FakeNode;
 use bytes::Bytes;
 use futures::future::join_all;
 use quorate_client::{
@@ -11,7 +11,7 @@ use quorate_wire::v1;
 use std::time::Duration;
 use tokio::time::timeout;
 
-pub(crate) const SOON: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn deliveries(first_position: u64, attempt: u32, count: usize) -> v1::Deliveries {
     let messages = vec![Bytes::from_static(b"\x22\x01x"); count];
@@ -22,35 +22,35 @@ fn deliveries(first_position: u64, attempt: u32, count: usize) -> v1::Deliveries
     }
 }
 
-pub(crate) async fn client_of(fake: &Fake) -> Client {
+pub(crate) async fn client_of(fake: &FakeNode) -> Client {
     Client::new(&[fake.serve().await], ClientOptions::default()).unwrap()
 }
 
-async fn consumer_of(fake: &Fake) -> Consumer {
+async fn consumer_of(fake: &FakeNode) -> Consumer {
     client_of(fake).await.consume("s", ConsumerOptions::default()).await.unwrap()
 }
 
-pub(crate) async fn next_of(consumer: &mut Consumer) -> Delivery {
-    timeout(SOON, consumer.next()).await.unwrap().unwrap().unwrap()
+pub(crate) async fn next_delivery(consumer: &mut Consumer) -> Delivery {
+    timeout(TIMEOUT, consumer.next()).await.unwrap().unwrap().unwrap()
 }
 
 /// A consumer that has taken its first message, and that message.
-async fn holding_one(fake: &Fake, credit: u32) -> (Consumer, Delivery) {
+async fn holding_one(fake: &FakeNode, credit: u32) -> (Consumer, Delivery) {
     fake.state().deliveries.push_back(deliveries(0, 1, 1));
     let options = ConsumerOptions { credit, ..ConsumerOptions::default() };
     let mut consumer = client_of(fake).await.consume("s", options).await.unwrap();
-    let held = next_of(&mut consumer).await;
+    let held = next_delivery(&mut consumer).await;
     (consumer, held)
 }
 
 #[tokio::test]
-async fn deliveries_come_with_their_places_and_acks_are_merged() {
-    let fake = Fake::default();
+async fn deliveries_have_positions_and_acks_are_merged() {
+    let fake = FakeNode::default();
     fake.state().deliveries.push_back(deliveries(40, 1, 500));
     let mut consumer = consumer_of(&fake).await;
     let mut settling = Vec::new();
     for at in 0..500 {
-        let delivery = next_of(&mut consumer).await;
+        let delivery = next_delivery(&mut consumer).await;
         assert_eq!((delivery.position, delivery.offset, delivery.attempt), (40 + at, 100 + at, 1));
         assert_eq!((&*delivery.topic, &delivery.message.payload[..]), ("t", &b"x"[..]));
         settling.push(delivery.ack());
@@ -61,15 +61,15 @@ async fn deliveries_come_with_their_places_and_acks_are_merged() {
 }
 
 #[tokio::test]
-async fn a_nack_that_is_to_wait_too_long_is_refused_and_nothing_else_with_it() {
-    let fake = Fake::default();
+async fn excessive_nack_delay_fails_only_that_nack() {
+    let fake = FakeNode::default();
     fake.state().deliveries.push_back(deliveries(0, 1, 3));
     let mut consumer = consumer_of(&fake).await;
-    let (first, second) = (next_of(&mut consumer).await, next_of(&mut consumer).await);
+    let (first, second) = (next_delivery(&mut consumer).await, next_delivery(&mut consumer).await);
     let week = Duration::from_secs(7 * 24 * 3_600);
     let (acked, late) = (first.ack(), second.nack_after(week + Duration::from_millis(1)));
     assert!(matches!(late.await, Err(SettleError::Refused(r)) if r.reason == Reason::InvalidArgument));
-    assert_eq!((acked.await, next_of(&mut consumer).await.nack_after(week).await), (Ok(()), Ok(())));
+    assert_eq!((acked.await, next_delivery(&mut consumer).await.nack_after(week).await), (Ok(()), Ok(())));
     let sent: Vec<_> = fake.state().settles.iter().flat_map(|s| s.settlements.clone()).collect();
     assert_eq!(
         sent.iter().map(|s| (s.first, s.delay_ms)).collect::<Vec<_>>(),
@@ -78,43 +78,43 @@ async fn a_nack_that_is_to_wait_too_long_is_refused_and_nothing_else_with_it() {
 }
 
 #[tokio::test]
-async fn a_settle_is_answered_though_deliveries_come_that_nobody_takes() {
-    let fake = Fake::default();
+async fn settle_completes_while_the_prefetch_queue_is_full() {
+    let fake = FakeNode::default();
     let (mut consumer, first) = holding_one(&fake, 1).await;
-    // Of a backlog of one each message gives way to the next one, and the credit comes back.
+    // Simulates a backlog limit of 1: each message displaces the previous one, which restores the credit.
     fake.state().before_settled = (1..=100).map(|position| deliveries(position, 1, 1)).collect();
-    assert_eq!(timeout(SOON, first.ack()).await.unwrap(), Ok(()));
+    assert_eq!(timeout(TIMEOUT, first.ack()).await.unwrap(), Ok(()));
     let mut taken = Vec::new();
     while taken.last() != Some(&100) {
-        taken.push(next_of(&mut consumer).await.position);
+        taken.push(next_delivery(&mut consumer).await.position);
     }
-    assert!(taken.len() <= 2, "{taken:?}: nearly all had given way when they could be taken");
+    assert!(taken.len() <= 2, "{taken:?}: displaced messages should have left the prefetch queue");
     assert_eq!(fake.state().attaches.len(), 1);
 }
 
 #[tokio::test]
-async fn a_lease_that_is_extended_outlives_those_that_time_out() {
-    let fake = Fake::default();
+async fn extended_lease_survives_timeouts_of_other_leases() {
+    let fake = FakeNode::default();
     let (_consumer, long) = holding_one(&fake, 4).await;
     let others = |attempt| (1..=3).map(move |position| deliveries(position, attempt, 1));
     fake.state().before_settled = (1..=3).flat_map(others).collect();
     assert_eq!(long.extend().await, Ok(()));
     assert_eq!(long.ack().await, Ok(()));
-    assert_eq!(fake.state().attaches.len(), 1, "it is attached still");
+    assert_eq!(fake.state().attaches.len(), 1, "the consumer must not have reconnected");
 }
 
 #[tokio::test]
-async fn a_consumer_attaches_again_and_former_leases_are_not_settled() {
-    let fake = Fake::default();
+async fn old_leases_cannot_be_settled_after_reconnect() {
+    let fake = FakeNode::default();
     fake.state().deliveries.extend([deliveries(0, 1, 2), deliveries(0, 2, 2)]);
     let mut consumer = consumer_of(&fake).await;
-    let former = next_of(&mut consumer).await;
+    let old_delivery = next_delivery(&mut consumer).await;
     let mut attachment = consumer.attachment();
-    fake.cut.notify_one();
-    timeout(SOON, attachment.wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
-    assert_eq!(former.ack().await, Err(SettleError::Detached { sent: false }));
-    // The second message of the first attachment was not handed out yet, and is not any more.
-    let again = next_of(&mut consumer).await;
+    fake.disconnect.notify_one();
+    timeout(TIMEOUT, attachment.wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
+    assert_eq!(old_delivery.ack().await, Err(SettleError::Detached { sent: false }));
+    // The second message of the first attachment was still prefetched, so it is discarded.
+    let again = next_delivery(&mut consumer).await;
     assert_eq!((again.position, again.attempt), (0, 2));
     assert_eq!(again.reject().await, Ok(()));
     assert_eq!(fake.state().settles.len(), 1);
@@ -122,77 +122,80 @@ async fn a_consumer_attaches_again_and_former_leases_are_not_settled() {
 
 #[tokio::test]
 async fn commit_names_the_attach_that_received_the_message() {
-    let fake = Fake::default();
-    let (consumer, former) = holding_one(&fake, 1).await;
-    fake.cut.notify_one();
-    timeout(SOON, consumer.attachment().wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
+    let fake = FakeNode::default();
+    let (consumer, old_delivery) = holding_one(&fake, 1).await;
+    fake.disconnect.notify_one();
+    timeout(TIMEOUT, consumer.attachment().wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
     let publisher = client_of(&fake).await.publisher(PublisherOptions::default());
-    let commit = Commit::new().ack(&former).publish("t", Message::new("x"));
+    let commit = Commit::new().ack(&old_delivery).publish("t", Message::new("x"));
     // The fake does not check leases, so only the request matters.
-    drop(timeout(SOON, publisher.commit(commit)).await.unwrap());
+    drop(timeout(TIMEOUT, publisher.commit(commit)).await.unwrap());
     let state = fake.state();
     assert_eq!((state.committed[0].epoch, state.attaches[0].epoch, state.attaches[1].epoch), (1, 1, 2));
 }
 
 #[tokio::test]
 async fn changed_credit_is_sent_and_kept_after_a_reconnect() {
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     let (mut consumer, _held) = holding_one(&fake, 1).await;
     fake.state().after_credit.insert(5, deliveries(1, 1, 4));
     consumer.set_credit(0, 5);
     for position in 1..5 {
-        assert_eq!(next_of(&mut consumer).await.position, position);
+        assert_eq!(next_delivery(&mut consumer).await.position, position);
     }
-    fake.cut.notify_one();
-    timeout(SOON, consumer.attachment().wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
+    fake.disconnect.notify_one();
+    timeout(TIMEOUT, consumer.attachment().wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
     assert_eq!(fake.state().attaches[1].credit, 5);
 }
 
 #[tokio::test]
-async fn a_consumer_of_a_few_messages_attaches_again_for_those_that_are_left() {
-    let fake = Fake::default();
+async fn reconnect_requests_only_the_rest_of_the_message_limit() {
+    let fake = FakeNode::default();
     fake.state().deliveries.extend([deliveries(0, 1, 3), deliveries(1, 2, 2)]);
     let options = ConsumerOptions { messages_max: 3, ..ConsumerOptions::default() };
     let mut consumer = client_of(&fake).await.consume("s", options).await.unwrap();
-    assert_eq!(next_of(&mut consumer).await.ack().await, Ok(()));
+    assert_eq!(next_delivery(&mut consumer).await.ack().await, Ok(()));
     let mut attachment = consumer.attachment();
-    fake.cut.notify_one();
-    timeout(SOON, attachment.wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
-    assert_eq!([next_of(&mut consumer).await.position, next_of(&mut consumer).await.position], [1, 2]);
-    fake.cut.notify_one();
-    assert!(timeout(SOON, consumer.next()).await.unwrap().is_none(), "it has all that it wants");
+    fake.disconnect.notify_one();
+    timeout(TIMEOUT, attachment.wait_for(|a| a.generation == 2)).await.unwrap().unwrap();
+    assert_eq!(
+        [next_delivery(&mut consumer).await.position, next_delivery(&mut consumer).await.position],
+        [1, 2]
+    );
+    fake.disconnect.notify_one();
+    assert!(timeout(TIMEOUT, consumer.next()).await.unwrap().is_none(), "the message limit is reached");
     let wanted: Vec<u64> = fake.state().attaches.iter().map(|a| a.messages_max).collect();
     assert_eq!(wanted, [3, 2]);
 }
 
 #[tokio::test]
-async fn a_consumer_that_is_not_attached_hands_out_nothing_of_what_had_come() {
-    let fake = Fake::default();
+async fn detached_consumer_discards_prefetched_messages() {
+    let fake = FakeNode::default();
     fake.state().deliveries.extend([deliveries(0, 1, 3), deliveries(0, 2, 3)]);
     let mut consumer = consumer_of(&fake).await;
-    let former = next_of(&mut consumer).await;
+    let old_delivery = next_delivery(&mut consumer).await;
     let mut attachment = consumer.attachment();
     fake.state().refuse_attach = Some(Reason::Unavailable);
-    fake.cut.notify_one();
-    timeout(SOON, attachment.wait_for(|a| !a.attached)).await.unwrap().unwrap();
+    fake.disconnect.notify_one();
+    timeout(TIMEOUT, attachment.wait_for(|a| !a.attached)).await.unwrap().unwrap();
     let late = timeout(Duration::from_millis(100), consumer.next()).await;
-    assert!(late.is_err(), "it could not be settled any more: {late:?}");
-    let told = timeout(SOON, former.ack()).await.unwrap();
-    assert_eq!(told, Err(SettleError::Detached { sent: false }), "at once, and not with the next attachment");
+    assert!(late.is_err(), "a prefetched message with a lost lease must not be returned: {late:?}");
+    let result = timeout(TIMEOUT, old_delivery.ack()).await.unwrap();
+    assert_eq!(result, Err(SettleError::Detached { sent: false }), "must fail before the next attach");
     fake.state().refuse_attach = None;
-    let again = next_of(&mut consumer).await;
+    let again = next_delivery(&mut consumer).await;
     assert_eq!((again.position, again.attempt), (0, 2));
 }
 
 #[tokio::test]
-async fn a_consumer_is_the_same_one_through_all_its_attaches_and_another_one_is_not() {
-    let fake = Fake::default();
+async fn identity_is_unique_and_stable_across_reconnects() {
+    let fake = FakeNode::default();
     let client = client_of(&fake).await;
     let consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
     let mut attachment = consumer.attachment();
     for generation in 2..4 {
-        fake.cut.notify_one();
-        timeout(SOON, attachment.wait_for(|a| a.generation == generation)).await.unwrap().unwrap();
+        fake.disconnect.notify_one();
+        timeout(TIMEOUT, attachment.wait_for(|a| a.generation == generation)).await.unwrap().unwrap();
     }
     let _other = client.consume("s", ConsumerOptions::default()).await.unwrap();
     let attaches: Vec<(Bytes, u64)> =
@@ -205,48 +208,48 @@ async fn a_consumer_is_the_same_one_through_all_its_attaches_and_another_one_is_
 
 #[tokio::test]
 async fn closing_sends_the_last_settles_first() {
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     fake.state().deliveries.push_back(deliveries(0, 1, 1));
     let mut consumer = consumer_of(&fake).await;
-    let delivery = next_of(&mut consumer).await;
+    let delivery = next_delivery(&mut consumer).await;
     let nacked = delivery.nack();
-    timeout(SOON, consumer.close()).await.unwrap();
+    timeout(TIMEOUT, consumer.close()).await.unwrap();
     assert_eq!(nacked.await, Ok(()));
     assert_eq!(fake.state().settles[0].settlements[0].verdict, v1::Verdict::Nack as i32);
-    assert_eq!(delivery.ack().await, Err(SettleError::Detached { sent: false }), "too late");
+    assert_eq!(delivery.ack().await, Err(SettleError::Detached { sent: false }), "the consumer is closed");
 }
 
 #[tokio::test]
-async fn a_consumer_whose_subscription_is_gone_is_closed_though_a_delivery_was_not_taken() {
-    let fake = Fake::default();
+async fn consumer_of_deleted_subscription_closes_with_prefetched_messages() {
+    let fake = FakeNode::default();
     fake.state().deliveries.push_back(deliveries(0, 1, 1));
     let options = ConsumerOptions { credit: 1, ..ConsumerOptions::default() };
     let mut consumer = client_of(&fake).await.consume("s", options).await.unwrap();
     fake.state().before_settled = vec![deliveries(1, 1, 1)];
-    assert_eq!(next_of(&mut consumer).await.ack().await, Ok(()));
+    assert_eq!(next_delivery(&mut consumer).await.ack().await, Ok(()));
     let mut attachment = consumer.attachment();
     fake.state().refuse_attach = Some(Reason::SubscriptionNotFound);
-    fake.cut.notify_one();
+    fake.disconnect.notify_one();
     // The task ends without attaching again.
-    assert!(timeout(SOON, attachment.wait_for(|a| a.generation == 2)).await.unwrap().is_err());
-    timeout(SOON, consumer.close()).await.unwrap();
+    assert!(timeout(TIMEOUT, attachment.wait_for(|a| a.generation == 2)).await.unwrap().is_err());
+    timeout(TIMEOUT, consumer.close()).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_missing_subscription_is_said_at_once_and_a_deleted_one_ends_the_stream() {
-    let fake = Fake::default();
+async fn missing_subscription_fails_attach_and_ends_the_stream() {
+    let fake = FakeNode::default();
     let client = client_of(&fake).await;
     let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
     fake.state().refuse_attach = Some(Reason::SubscriptionNotFound);
     let missing = client.consume("s", ConsumerOptions::default()).await.err();
     assert!(matches!(missing, Some(ConsumeError::Refused(r)) if r.reason == Reason::SubscriptionNotFound));
-    fake.cut.notify_one();
-    let ended = timeout(SOON, consumer.next()).await.unwrap();
+    fake.disconnect.notify_one();
+    let ended = timeout(TIMEOUT, consumer.next()).await.unwrap();
     assert!(matches!(ended, Some(Err(ConsumeError::Refused(r))) if r.reason == Reason::SubscriptionNotFound));
-    assert!(timeout(SOON, consumer.next()).await.unwrap().is_none());
+    assert!(timeout(TIMEOUT, consumer.next()).await.unwrap().is_none());
 }
 
-pub(crate) fn sent_with(fake: &Fake, verdict: v1::Verdict) -> Vec<u64> {
+pub(crate) fn positions_settled_with(fake: &FakeNode, verdict: v1::Verdict) -> Vec<u64> {
     let state = fake.state();
     let settlements = state.settles.iter().flat_map(|settle| &settle.settlements);
     settlements.filter(|s| s.verdict() == verdict).flat_map(|s| s.first..=s.last).collect()
@@ -254,21 +257,21 @@ pub(crate) fn sent_with(fake: &Fake, verdict: v1::Verdict) -> Vec<u64> {
 
 #[tokio::test]
 async fn close_releases_prefetched_messages_and_those_still_in_flight() {
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     fake.state().deliveries.push_back(deliveries(0, 1, 3));
     fake.state().before_settled = vec![deliveries(3, 1, 2)];
     let mut consumer = consumer_of(&fake).await;
-    next_of(&mut consumer).await;
-    timeout(SOON, consumer.close()).await.unwrap();
-    assert_eq!(sent_with(&fake, v1::Verdict::Release), [1, 2, 3, 4]);
+    next_delivery(&mut consumer).await;
+    timeout(TIMEOUT, consumer.close()).await.unwrap();
+    assert_eq!(positions_settled_with(&fake, v1::Verdict::Release), [1, 2, 3, 4]);
 }
 
 #[tokio::test]
 async fn leases_of_prefetched_messages_are_extended_when_the_application_takes_the_next() {
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     fake.state().deliveries.push_back(v1::Deliveries { lease_timeout_ms: 1, ..deliveries(0, 1, 1_000) });
     let mut consumer = consumer_of(&fake).await;
-    while !sent_with(&fake, v1::Verdict::Extend).contains(&999) {
-        next_of(&mut consumer).await.ack().await.unwrap();
+    while !positions_settled_with(&fake, v1::Verdict::Extend).contains(&999) {
+        next_delivery(&mut consumer).await.ack().await.unwrap();
     }
 }

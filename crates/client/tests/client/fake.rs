@@ -1,13 +1,16 @@
-//! A node that keeps its promises in memory, breaks connections when told so, and records what it was sent.
+//! An in-memory fake of a node that records requests and injects faults.
 
+use crate::backing_up::TruncatedBackup;
 use crate::cancelling::FakeAdmin;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use quorate_types::{Reason, Refusal};
+use quorate_wire::v1::backup_server::BackupServer;
 use quorate_wire::v1::consume_request::Request as ConsumeKind;
 use quorate_wire::v1::consume_response::Response as Consumed;
 use quorate_wire::v1::consumer_server::{Consumer, ConsumerServer};
 use quorate_wire::v1::publisher_server::{Publisher, PublisherServer};
+use quorate_wire::v1::requests_server::RequestsServer;
 use quorate_wire::v1::{publish_response::Outcome, topic_outcome};
 use quorate_wire::{Listen, ServerOptions, TcpNet, error_of, server, status_of, v1};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,38 +21,38 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// What the node does with the requests that come next, instead of doing them and answering.
+/// A fault to inject into one publish request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trick {
-    /// Break the stream, having done nothing.
-    Break,
-    /// Do it, then break the stream without an answer.
-    DoAndBreak,
-    /// Answer with an error that says this.
-    Say(Reason),
-    /// Do it and say nothing, for ever.
-    Swallow,
-    /// Do it and answer a second later.
-    Late,
+pub(crate) enum Fault {
+    /// Break the stream without applying the request.
+    Disconnect,
+    /// Apply the request, then break the stream without responding.
+    ApplyAndDisconnect,
+    /// Respond with this error.
+    Error(Reason),
+    /// Apply the request and never respond.
+    DropResponse,
+    /// Apply the request and respond after a delay of one second.
+    DelayResponse,
 }
 
-/// What became of the messages to one topic.
-pub(crate) type Stored = Result<v1::Receipt, Refusal>;
+/// The outcome of the messages for one topic.
+pub(crate) type TopicResult = Result<v1::Receipt, Refusal>;
 
 #[derive(Default)]
 pub(crate) struct State {
-    /// Sessions with the answers, each of which has an outcome for each topic of its request.
-    pub(crate) sessions: BTreeMap<u64, Vec<Vec<Stored>>>,
-    /// Payloads, in order over all topics.
+    /// The reply cache of each session: for each request, one outcome per topic.
+    pub(crate) sessions: BTreeMap<u64, Vec<Vec<TopicResult>>>,
+    /// Stored payloads of all topics, in order.
     pub(crate) stored: Vec<Vec<u8>>,
-    /// The topic that is not there.
+    /// Publishes to this topic fail with `TOPIC_NOT_FOUND`.
     pub(crate) unknown_topic: &'static str,
-    /// (session, sequence, messages) of every publish request, done or not.
+    /// (session, sequence, message count) of every publish request, whether or not it was applied.
     pub(crate) requests: Vec<(u64, u64, usize)>,
     pub(crate) streams: usize,
-    pub(crate) tricks: VecDeque<Trick>,
+    pub(crate) faults: VecDeque<Fault>,
     pub(crate) settles: Vec<v1::Settle>,
-    /// The responses for each following attachment.
+    /// Deliveries to send on attach, one element per attach.
     pub(crate) deliveries: VecDeque<v1::Deliveries>,
     /// The responses sent before the next settle or stop is answered.
     pub(crate) before_settled: Vec<v1::Deliveries>,
@@ -58,14 +61,17 @@ pub(crate) struct State {
     /// The shard that attaches a consumer but never answers.
     pub(crate) silent_shard: Option<u32>,
     pub(crate) attaches: Vec<v1::Attach>,
-    /// The settles of all commits.
+    /// The settlements of all commits.
     pub(crate) committed: Vec<v1::CommitSettle>,
-    /// The response to a request for each credit.
+    /// Deliveries to send in response to `SetCredit`, by credit.
     pub(crate) after_credit: BTreeMap<u32, v1::Deliveries>,
     pub(crate) refuse_attach: Option<Reason>,
-    /// Producers: the session and the epoch of each.
+    pub(crate) refuse_inbox: Option<Reason>,
+    /// The headers of all stored messages.
+    pub(crate) headers: Vec<v1::Header>,
+    /// The session and epoch of each producer.
     pub(crate) producers: BTreeMap<String, (u64, u64)>,
-    /// Somebody else opens this producer before the next stream is served.
+    /// Simulates another instance opening this producer before the next stream is served.
     pub(crate) fence_next_stream: Option<String>,
     fenced: BTreeSet<u64>,
     last_session: u64,
@@ -86,17 +92,17 @@ impl State {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Fake {
+pub(crate) struct FakeNode {
     state: Arc<Mutex<State>>,
-    /// Ends every consumer's stream.
-    pub(crate) cut: Arc<Notify>,
+    /// Breaks a consumer's stream when notified.
+    pub(crate) disconnect: Arc<Notify>,
     /// The number of consumer streams that are open.
     pub(crate) attached: watch::Sender<u32>,
     /// The number of `Stop` requests received.
     pub(crate) stops: watch::Sender<u32>,
 }
 
-impl Fake {
+impl FakeNode {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
@@ -106,6 +112,8 @@ impl Fake {
         let bound = TcpNet.bind("127.0.0.1:0").await.unwrap();
         let router = server(&ServerOptions::default())
             .add_service(FakeAdmin)
+            .add_service(BackupServer::new(TruncatedBackup))
+            .add_service(RequestsServer::new(self.clone()))
             .add_service(PublisherServer::new(self.clone()))
             .add_service(ConsumerServer::new(self.clone()));
         tokio::spawn(router.serve_with_incoming(bound.incoming));
@@ -122,7 +130,7 @@ impl Fake {
         state.before_settled.drain(..).map(Consumed::Deliveries).chain([settled]).collect()
     }
 
-    fn publish(&self, request: v1::PublishRequest) -> Result<Vec<Stored>, Refusal> {
+    fn publish(&self, request: v1::PublishRequest) -> Result<Vec<TopicResult>, Refusal> {
         let state = &mut *self.state();
         let Some(answers) = state.sessions.get_mut(&request.session) else {
             let fenced = state.fenced.contains(&request.session);
@@ -143,9 +151,9 @@ impl Fake {
             ..Default::default()
         };
         let mut outcomes = Vec::new();
-        for v1::TopicMessages { topic, messages, .. } in std::iter::once(first).chain(request.more) {
+        for v1::TopicMessages { topic, messages, .. } in std::iter::once(first).chain(request.extra_topics) {
             if topic == state.unknown_topic {
-                outcomes.push(Err(Refusal::new(Reason::TopicNotFound, "there is no such topic")));
+                outcomes.push(Err(Refusal::new(Reason::TopicNotFound, "the topic does not exist")));
                 continue;
             }
             outcomes.push(Ok(v1::Receipt {
@@ -156,27 +164,29 @@ impl Fake {
             }));
             let payloads = messages.iter().map(|m| quorate_wire::message_view(m).unwrap().payload.to_vec());
             state.stored.extend(payloads);
+            let decode = |message| <v1::Message as prost::Message>::decode(message).unwrap();
+            state.headers.extend(messages.into_iter().flat_map(|message| decode(message).headers));
         }
         answers.push(outcomes.clone());
         Ok(outcomes)
     }
 
-    /// The answer to send; `Ok(None)`: none. An error breaks the stream.
+    /// Returns the response to send, if any. An error breaks the stream.
     fn answer(&self, request: v1::PublishRequest) -> Result<Option<v1::PublishResponse>, Status> {
         let sequence = request.sequence;
-        let trick = {
+        let fault = {
             let mut state = self.state();
-            let more = request.more.iter().map(|more| more.messages.len()).sum::<usize>();
+            let more = request.extra_topics.iter().map(|more| more.messages.len()).sum::<usize>();
             state.requests.push((request.session, sequence, request.messages.len() + more));
-            state.tricks.pop_front()
+            state.faults.pop_front()
         };
-        let broken = || Status::unavailable("broken off");
-        let outcome = match trick {
-            Some(Trick::Break) => return Err(broken()),
-            Some(Trick::DoAndBreak) => return self.publish(request).map(|_| Err(broken())).unwrap(),
-            Some(Trick::Swallow) => return self.publish(request).map(|_| Ok(None)).unwrap(),
-            Some(Trick::Say(reason)) => Err(Refusal::new(reason, "as told")),
-            Some(Trick::Late) | None => self.publish(request),
+        let broken = || Status::unavailable("injected disconnect");
+        let outcome = match fault {
+            Some(Fault::Disconnect) => return Err(broken()),
+            Some(Fault::ApplyAndDisconnect) => return self.publish(request).map(|_| Err(broken())).unwrap(),
+            Some(Fault::DropResponse) => return self.publish(request).map(|_| Ok(None)).unwrap(),
+            Some(Fault::Error(reason)) => Err(Refusal::new(reason, "injected error")),
+            Some(Fault::DelayResponse) | None => self.publish(request),
         };
         let mut outcomes = outcome.unwrap_or_else(|refusal| vec![Err(refusal)]).into_iter();
         let outcome = outcomes.next().map(|first| match first {
@@ -187,13 +197,13 @@ impl Fake {
             Ok(receipt) => topic_outcome::Outcome::Receipt(receipt),
             Err(refusal) => topic_outcome::Outcome::Error(error_of(&refusal, None)),
         });
-        let more = more.map(|outcome| v1::TopicOutcome { outcome: Some(outcome) }).collect();
-        Ok(Some(v1::PublishResponse { sequence, outcome, more }))
+        let extra_outcomes = more.map(|outcome| v1::TopicOutcome { outcome: Some(outcome) }).collect();
+        Ok(Some(v1::PublishResponse { sequence, outcome, extra_outcomes }))
     }
 }
 
 #[tonic::async_trait]
-impl Publisher for Fake {
+impl Publisher for FakeNode {
     async fn open_session(
         &self,
         _: Request<v1::OpenSessionRequest>,
@@ -246,7 +256,7 @@ impl Publisher for Fake {
         tokio::spawn(async move {
             let mut requests = requests.into_inner();
             while let Some(Ok(request)) = requests.next().await {
-                if fake.state().tricks.front() == Some(&Trick::Late) {
+                if fake.state().faults.front() == Some(&Fault::DelayResponse) {
                     sleep(Duration::from_secs(1)).await;
                 }
                 let answer = fake.answer(request);
@@ -263,7 +273,7 @@ impl Publisher for Fake {
 }
 
 #[tonic::async_trait]
-impl Consumer for Fake {
+impl Consumer for FakeNode {
     type ConsumeStream = BoxStream<'static, Result<v1::ConsumeResponse, Status>>;
 
     async fn consume(
@@ -285,7 +295,7 @@ impl Consumer for Fake {
 }
 
 async fn consume(
-    fake: &Fake,
+    fake: &FakeNode,
     mut requests: Streaming<v1::ConsumeRequest>,
     sender: mpsc::Sender<Result<v1::ConsumeResponse, Status>>,
 ) {
@@ -296,7 +306,7 @@ async fn consume(
         let has_backlog = is_delivering && !fake.state().backlog.is_empty();
         let request = tokio::select! {
             biased;
-            () = fake.cut.notified() => {
+            () = fake.disconnect.notified() => {
                 let _ = sender.send(Err(Status::unavailable("cut"))).await;
                 return;
             }

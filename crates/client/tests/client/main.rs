@@ -1,13 +1,15 @@
-//! The client against a node in memory that breaks connections in the middle.
+//! Tests the client against an in-memory fake node that injects connection failures.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test")]
 
+mod backing_up;
 mod cancelling;
 mod consuming;
 mod exports;
 mod fake;
-mod pausing;
 mod plain_text;
 mod prefetching;
 mod producing;
+mod proxy;
 mod publishing;
+mod requesting;

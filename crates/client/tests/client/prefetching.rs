@@ -1,14 +1,14 @@
-//! The limit on prefetched bytes.
+//! Tests for the limit on prefetched bytes.
 
-use crate::consuming::{SOON, client_of, next_of, sent_with};
-use crate::fake::Fake;
+use crate::consuming::{TIMEOUT, client_of, next_delivery, positions_settled_with};
+use crate::fake::FakeNode;
 use prost::Message as _;
 use quorate_client::{Consumer, ConsumerOptions, Message, v1};
 use tokio::time::timeout;
 
 /// Gives the node a backlog that it sends as fast as it can, and attaches a consumer.
 async fn consumer_of_backlog(
-    fake: &Fake,
+    fake: &FakeNode,
     count: u64,
     message_bytes: usize,
     prefetch_bytes: usize,
@@ -29,13 +29,13 @@ async fn large_messages_are_prefetched_only_up_to_the_limit_and_stay_in_order() 
     const COUNT: u64 = 200;
     // The limit, the HTTP/2 window and the fake's own queue of 16 responses, with a margin.
     const AHEAD_MAX: u64 = 60;
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     let mut consumer = consumer_of_backlog(&fake, COUNT, 1 << 20, 4 << 20).await;
     for position in 0..COUNT {
-        let delivery = next_of(&mut consumer).await;
+        let delivery = next_delivery(&mut consumer).await;
         assert_eq!(delivery.position, position);
-        // The answer arrives behind deliveries, so the client has to keep reading.
-        timeout(SOON, delivery.ack()).await.unwrap().unwrap();
+        // The response queues behind deliveries, so the client has to keep reading.
+        timeout(TIMEOUT, delivery.ack()).await.unwrap().unwrap();
         let sent = COUNT - fake.state().backlog.len() as u64;
         assert!(sent - position <= AHEAD_MAX, "{sent} were sent when message {position} was taken");
     }
@@ -44,29 +44,29 @@ async fn large_messages_are_prefetched_only_up_to_the_limit_and_stay_in_order() 
 
 #[tokio::test]
 async fn messages_larger_than_the_limit_are_delivered_while_earlier_ones_are_unsettled() {
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     let mut consumer = consumer_of_backlog(&fake, 60, 1 << 20, 0).await;
     for position in 0..60 {
-        assert_eq!(next_of(&mut consumer).await.position, position);
+        assert_eq!(next_delivery(&mut consumer).await.position, position);
     }
 }
 
 #[tokio::test]
 async fn small_messages_do_not_pause_deliveries() {
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     let limit = ConsumerOptions::default().prefetch_bytes;
     let mut consumer = consumer_of_backlog(&fake, 1_000, 1_000, limit).await;
     for _ in 0..1_000 {
-        next_of(&mut consumer).await.ack();
+        next_delivery(&mut consumer).await.ack();
     }
     assert_eq!(*fake.stops.borrow(), 0);
 }
 
 #[tokio::test]
 async fn closing_a_paused_consumer_releases_its_prefetched_messages() {
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     let consumer = consumer_of_backlog(&fake, 3, 1_000, 2_500).await;
-    timeout(SOON, fake.stops.subscribe().wait_for(|stops| *stops == 1)).await.unwrap().unwrap();
-    timeout(SOON, consumer.close()).await.unwrap();
-    assert_eq!(sent_with(&fake, v1::Verdict::Release), [0, 1, 2]);
+    timeout(TIMEOUT, fake.stops.subscribe().wait_for(|stops| *stops == 1)).await.unwrap().unwrap();
+    timeout(TIMEOUT, consumer.close()).await.unwrap();
+    assert_eq!(positions_settled_with(&fake, v1::Verdict::Release), [0, 1, 2]);
 }

@@ -1,6 +1,6 @@
-//! What a producer promises: numbers of its user's, a successor, and an end for good.
+//! Tests for producers: caller-assigned sequence numbers, resuming after a restart, and fencing.
 
-use crate::fake::{Fake, Trick};
+use crate::fake::{FakeNode, Fault};
 use futures::future::join_all;
 use quorate_client::{
     Client, ClientOptions, Commit, Message, ProducerOptions, PublishError, Reason, Refusal,
@@ -8,9 +8,9 @@ use quorate_client::{
 use std::time::Duration;
 use tokio::time::timeout;
 
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-async fn client_of(fake: &Fake) -> Client {
+async fn client_of(fake: &FakeNode) -> Client {
     let options = ClientOptions { attempt_timeout: Duration::from_millis(500), ..Default::default() };
     Client::new(&[fake.serve().await], options).unwrap()
 }
@@ -27,9 +27,9 @@ fn reason(error: PublishError) -> Reason {
 }
 
 #[tokio::test]
-async fn each_request_is_one_number_and_is_sent_again_under_it() {
-    let fake = Fake::default();
-    fake.state().tricks.extend([Trick::DoAndBreak, Trick::Break]);
+async fn request_is_resent_with_its_sequence_number() {
+    let fake = FakeNode::default();
+    fake.state().faults.extend([Fault::ApplyAndDisconnect, Fault::Disconnect]);
     let client = client_of(&fake).await;
     let producer = client.producer("p", ProducerOptions::default()).await.unwrap();
     let mut sent = Vec::new();
@@ -38,7 +38,7 @@ async fn each_request_is_one_number_and_is_sent_again_under_it() {
     }
     let numbers: Vec<u64> = sent.iter().map(|sent| sent.sequence()).collect();
     assert_eq!(numbers, [1, 2, 3, 4]);
-    let receipts = timeout(SOON, join_all(sent)).await.unwrap();
+    let receipts = timeout(TIMEOUT, join_all(sent)).await.unwrap();
     let receipts: Vec<_> = receipts.into_iter().map(Result::unwrap).map(|r| (r.offset, r.count)).collect();
     assert_eq!(receipts, [(0, 2), (2, 2), (4, 2), (6, 2)]);
     let commit = producer.commit(Commit::new().publish("t", message("e"))).await.unwrap();
@@ -51,8 +51,8 @@ async fn each_request_is_one_number_and_is_sent_again_under_it() {
 }
 
 #[tokio::test]
-async fn a_successor_goes_on_and_what_it_repeats_gets_the_first_receipt() {
-    let fake = Fake::default();
+async fn reopened_producer_resumes_and_retries_get_original_receipts() {
+    let fake = FakeNode::default();
     let client = client_of(&fake).await;
     let producer = client.producer("p", ProducerOptions::default()).await.unwrap();
     for text in ["a", "b"] {
@@ -70,49 +70,49 @@ async fn a_successor_goes_on_and_what_it_repeats_gets_the_first_receipt() {
 }
 
 #[tokio::test]
-async fn a_fenced_producer_fails_for_good_and_does_not_take_itself_back() {
-    let fake = Fake::default();
+async fn fenced_producer_fails_permanently() {
+    let fake = FakeNode::default();
     let client = client_of(&fake).await;
-    let former = client.producer("p", ProducerOptions::default()).await.unwrap();
-    former.publish("t", [message("a")]).await.unwrap();
-    // The first is stored, and its answer is lost; the second is not.
-    fake.state().tricks.extend([Trick::DoAndBreak]);
+    let fenced = client.producer("p", ProducerOptions::default()).await.unwrap();
+    fenced.publish("t", [message("a")]).await.unwrap();
+    // "b" is stored, but its response is lost. The producer is then fenced, so "c" is not stored.
+    fake.state().faults.extend([Fault::ApplyAndDisconnect]);
     fake.state().fence_next_stream = Some("p".to_owned());
-    let doubtful = former.send("t", [message("b")]).await.unwrap();
-    assert_eq!(timeout(SOON, doubtful).await.unwrap(), Err(PublishError::Unknown));
+    let unconfirmed = fenced.send("t", [message("b")]).await.unwrap();
+    assert_eq!(timeout(TIMEOUT, unconfirmed).await.unwrap(), Err(PublishError::Unknown));
     for _ in 0..2 {
-        let refused = timeout(SOON, former.publish("t", [message("c")])).await.unwrap();
+        let refused = timeout(TIMEOUT, fenced.publish("t", [message("c")])).await.unwrap();
         assert_eq!(refused.map_err(reason), Err(Reason::ProducerFenced));
     }
-    timeout(SOON, former.flush()).await.unwrap();
-    assert_eq!(fake.state().producers["p"].1, 2, "it was opened once, and by another one once");
+    timeout(TIMEOUT, fenced.flush()).await.unwrap();
+    assert_eq!(fake.state().producers["p"].1, 2, "the fenced instance must not open the producer again");
     assert_eq!(fake.state().stored, ["a", "b"].map(str::as_bytes));
 }
 
 #[tokio::test]
-async fn what_is_late_is_told_so_and_sent_all_the_same_for_its_number_is_used() {
-    let fake = Fake::default();
+async fn timed_out_request_is_still_sent() {
+    let fake = FakeNode::default();
     let client = client_of(&fake).await;
     let late = Duration::from_millis(500);
     let options = ProducerOptions { timeout: late, ..ProducerOptions::default() };
     let producer = client.producer("p", options).await.unwrap();
-    fake.state().tricks.extend([Trick::Swallow; 3]);
+    fake.state().faults.extend([Fault::DropResponse; 3]);
     let mut sent = Vec::new();
     for text in ["a", "b", "c"] {
         sent.push(producer.send("t", [message(text)]).await.unwrap());
     }
-    for answer in timeout(SOON, join_all(sent)).await.unwrap() {
+    for answer in timeout(TIMEOUT, join_all(sent)).await.unwrap() {
         assert!(matches!(answer, Err(PublishError::TimedOut { after, .. }) if after == late), "{answer:?}");
     }
-    timeout(SOON, producer.flush()).await.unwrap();
+    timeout(TIMEOUT, producer.flush()).await.unwrap();
     assert_eq!(fake.state().stored, ["a", "b", "c"].map(str::as_bytes));
     let first = producer.publish_at(1, "t", [message("a")]).await.unwrap();
-    assert_eq!(first.offset, 0, "asked again under its number");
+    assert_eq!(first.offset, 0, "a retry returns the original receipt");
 }
 
 #[tokio::test]
-async fn what_is_refused_at_once_uses_no_number() {
-    let fake = Fake::default();
+async fn locally_refused_request_uses_no_sequence_number() {
+    let fake = FakeNode::default();
     let client = client_of(&fake).await;
     let options = ProducerOptions { window_messages: 2, ..ProducerOptions::default() };
     let producer = client.producer("p", options).await.unwrap();
@@ -124,21 +124,21 @@ async fn what_is_refused_at_once_uses_no_number() {
     let three = ["a", "b", "c"].map(message);
     assert_eq!(producer.publish("t", three).await.map_err(reason), Err(Reason::InvalidArgument));
     assert_eq!(producer.publish("t t", [message("a")]).await.map_err(reason), Err(Reason::InvalidArgument));
-    let receipt = timeout(SOON, producer.publish_at(1, "t", ["a", "b"].map(message))).await.unwrap();
-    assert_eq!(receipt.unwrap().offset, 0, "the room that was reserved is free again");
+    let receipt = timeout(TIMEOUT, producer.publish_at(1, "t", ["a", "b"].map(message))).await.unwrap();
+    assert_eq!(receipt.unwrap().offset, 0, "the reserved window capacity was released");
 }
 
 #[tokio::test]
-async fn a_number_that_was_a_commit_to_several_topics_has_its_first_answer_whatever_is_repeated_under_it() {
-    let fake = Fake::default();
+async fn reused_commit_number_returns_the_original_result() {
+    let fake = FakeNode::default();
     let client = client_of(&fake).await;
     let producer = client.producer("p", ProducerOptions::default()).await.unwrap();
     let commit = Commit::new().publish("a", message("1")).publish("b", message("2"));
     assert_eq!(producer.commit(commit).await.unwrap().len(), 2);
     let again = client.producer("p", ProducerOptions::default()).await.unwrap();
-    let receipt = timeout(SOON, again.publish_at(1, "a", [message("other")])).await.unwrap();
+    let receipt = timeout(TIMEOUT, again.publish_at(1, "a", [message("other")])).await.unwrap();
     assert_eq!(receipt.unwrap().offset, 0);
     let commit = again.send_commit(Some(1), Commit::new().publish("a", message("other"))).await.unwrap();
-    assert_eq!(timeout(SOON, commit).await.unwrap().unwrap().len(), 2);
-    assert_eq!(timeout(SOON, again.publish("a", [message("3")])).await.unwrap().unwrap().offset, 2);
+    assert_eq!(timeout(TIMEOUT, commit).await.unwrap().unwrap().len(), 2);
+    assert_eq!(timeout(TIMEOUT, again.publish("a", [message("3")])).await.unwrap().unwrap().offset, 2);
 }

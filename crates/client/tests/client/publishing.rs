@@ -1,7 +1,7 @@
-//! What a publisher promises while its connections break.
+//! Tests for a publisher's guarantees when connections fail.
 
-use crate::fake::{Fake, Trick};
-use crate::pausing::{First, Pausing};
+use crate::fake::{FakeNode, Fault};
+use crate::proxy::{FirstNode, Proxy};
 use futures::future::join_all;
 use quorate_client::{Client, ClientOptions, Commit, Message, PublishError, PublisherOptions, Reason};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-async fn client_of(fakes: &[&Fake]) -> Client {
+async fn client_of(fakes: &[&FakeNode]) -> Client {
     let addresses = join_all(fakes.iter().map(|f| f.serve())).await;
     let options = ClientOptions { attempt_timeout: Duration::from_millis(500), ..Default::default() };
     Client::new(&addresses, options).unwrap()
@@ -19,7 +19,7 @@ fn payload(number: u32) -> Message {
     Message::new(number.to_be_bytes().to_vec())
 }
 
-fn all(count: u32) -> Vec<Vec<u8>> {
+fn payloads(count: u32) -> Vec<Vec<u8>> {
     (0..count).map(|n| n.to_be_bytes().to_vec()).collect()
 }
 
@@ -33,24 +33,24 @@ async fn publish_all(client: &Client, count: u32) -> Vec<Result<u64, PublishErro
 }
 
 #[tokio::test]
-async fn unconfirmed_messages_are_sent_again_under_their_numbers_and_stored_once_in_order() {
-    let fake = Fake::default();
-    fake.state().tricks.extend([Trick::DoAndBreak, Trick::Break, Trick::DoAndBreak]);
+async fn resent_messages_are_stored_once_and_in_order() {
+    let fake = FakeNode::default();
+    fake.state().faults.extend([Fault::ApplyAndDisconnect, Fault::Disconnect, Fault::ApplyAndDisconnect]);
     let client = client_of(&[&fake]).await;
     let outcomes = publish_all(&client, 5_000).await;
     let offsets: Vec<u64> = outcomes.into_iter().map(Result::unwrap).collect();
     assert_eq!(offsets, (0..5_000).collect::<Vec<_>>());
     let state = fake.state();
-    assert_eq!(state.stored, all(5_000));
+    assert_eq!(state.stored, payloads(5_000));
     assert!(state.streams >= 4, "three streams were broken");
     let firsts = state.requests.iter().filter(|r| r.1 == 1).count();
-    assert!(firsts >= 2, "the first request was sent again under its number");
+    assert!(firsts >= 2, "the first request was resent with its original number");
     assert!(state.requests.iter().all(|r| r.0 == 1), "all in one session");
 }
 
 #[tokio::test]
 async fn waiting_messages_share_requests() {
-    let fake = Fake::default();
+    let fake = FakeNode::default();
     let client = client_of(&[&fake]).await;
     publish_all(&client, 4_000).await;
     let requests = fake.state().requests.len();
@@ -58,8 +58,8 @@ async fn waiting_messages_share_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_is_confirmed_though_its_publisher_is_dropped_at_once() {
-    let fake = Fake::default();
+async fn message_is_confirmed_after_its_publisher_is_dropped() {
+    let fake = FakeNode::default();
     let client = client_of(&[&fake]).await;
     for number in 0..1_000 {
         let sent = client.publisher(PublisherOptions::default()).send("a", Message::new("x")).await.unwrap();
@@ -68,13 +68,13 @@ async fn a_message_is_confirmed_though_its_publisher_is_dropped_at_once() {
 }
 
 #[tokio::test]
-async fn messages_to_topics_in_turn_share_requests_keep_their_order_and_are_stored_once() {
-    let fake = Fake::default();
-    fake.state().tricks.extend([
-        Trick::DoAndBreak,
-        Trick::Break,
-        Trick::Say(Reason::NotLeader),
-        Trick::DoAndBreak,
+async fn messages_to_alternating_topics_are_batched_in_order() {
+    let fake = FakeNode::default();
+    fake.state().faults.extend([
+        Fault::ApplyAndDisconnect,
+        Fault::Disconnect,
+        Fault::Error(Reason::NotLeader),
+        Fault::ApplyAndDisconnect,
     ]);
     fake.state().unknown_topic = "unknown";
     let client = client_of(&[&fake]).await;
@@ -104,18 +104,18 @@ async fn messages_to_topics_in_turn_share_requests_keep_their_order_and_are_stor
 }
 
 #[tokio::test]
-async fn a_retryable_answer_is_followed_by_all_that_is_unanswered() {
-    let fake = Fake::default();
-    fake.state().tricks.extend([Trick::Say(Reason::NoQuorum), Trick::Say(Reason::NotLeader)]);
+async fn retryable_error_resends_all_unconfirmed_messages() {
+    let fake = FakeNode::default();
+    fake.state().faults.extend([Fault::Error(Reason::NoQuorum), Fault::Error(Reason::NotLeader)]);
     let client = client_of(&[&fake]).await;
     assert!(publish_all(&client, 100).await.iter().all(Result::is_ok));
-    assert_eq!(fake.state().stored, all(100));
+    assert_eq!(fake.state().stored, payloads(100));
 }
 
 #[tokio::test]
-async fn a_refusal_reaches_its_publisher_with_its_reason() {
-    let fake = Fake::default();
-    fake.state().tricks.push_back(Trick::Say(Reason::TopicNotFound));
+async fn refusal_is_reported_with_its_reason() {
+    let fake = FakeNode::default();
+    fake.state().faults.push_back(Fault::Error(Reason::TopicNotFound));
     let client = client_of(&[&fake]).await;
     let publisher = client.publisher(PublisherOptions::default());
     let Err(PublishError::Refused(refusal)) = publisher.publish("t", payload(0)).await else {
@@ -129,34 +129,34 @@ async fn a_refusal_reaches_its_publisher_with_its_reason() {
 }
 
 #[tokio::test]
-async fn a_lost_session_makes_only_what_may_be_stored_unknown() {
-    let fake = Fake::default();
+async fn session_loss_fails_only_possibly_stored_messages() {
+    let fake = FakeNode::default();
     let client = client_of(&[&fake]).await;
     let publisher = client.publisher(PublisherOptions::default());
     publisher.publish("t", payload(0)).await.unwrap();
-    // Forgotten between two messages: the second one cannot be stored, so it is sent again in a new session.
+    // The session expires between two messages. The second is certainly not stored, so it is resent in a new session.
     fake.state().sessions.clear();
     publisher.publish("t", payload(1)).await.unwrap();
-    // Forgotten after a request was done and its answer lost.
-    fake.state().tricks.extend([Trick::DoAndBreak, Trick::Say(Reason::SessionNotFound)]);
+    // The session expires after a request was applied and its response was lost.
+    fake.state().faults.extend([Fault::ApplyAndDisconnect, Fault::Error(Reason::SessionNotFound)]);
     let lost = publisher.publish("t", payload(2)).await;
     assert_eq!(lost, Err(PublishError::Unknown));
     publisher.publish("t", payload(3)).await.unwrap();
-    assert_eq!(fake.state().stored, all(4));
+    assert_eq!(fake.state().stored, payloads(4));
 }
 
 #[tokio::test]
-async fn without_an_answer_a_message_times_out_by_its_deadline_and_says_if_it_was_sent() {
-    let fake = Fake::default();
-    fake.state().tricks.extend([Trick::Swallow; 100]);
+async fn timeout_reports_whether_the_message_was_sent() {
+    let fake = FakeNode::default();
+    fake.state().faults.extend([Fault::DropResponse; 100]);
     let client = client_of(&[&fake]).await;
     let timeout = Duration::from_secs(1);
     let publisher = client.publisher(PublisherOptions { timeout, ..Default::default() });
     let silent = publisher.publish("t", payload(0)).await;
     assert!(matches!(silent, Err(PublishError::TimedOut { after, .. }) if after == timeout), "{silent:?}");
 
-    let nobody = Client::new(&["127.0.0.1:1"], ClientOptions::default()).unwrap();
-    let publisher = nobody.publisher(PublisherOptions { timeout, ..Default::default() });
+    let unreachable = Client::new(&["127.0.0.1:1"], ClientOptions::default()).unwrap();
+    let publisher = unreachable.publisher(PublisherOptions { timeout, ..Default::default() });
     assert_eq!(
         publisher.publish("t", payload(0)).await,
         Err(PublishError::NotSent { after: timeout, last: None })
@@ -164,9 +164,9 @@ async fn without_an_answer_a_message_times_out_by_its_deadline_and_says_if_it_wa
 }
 
 #[tokio::test]
-async fn a_window_full_of_what_nobody_answers_does_not_hang_the_publisher() {
-    let fake = Fake::default();
-    fake.state().tricks.extend([Trick::Swallow; 100]);
+async fn publish_times_out_while_the_window_is_full() {
+    let fake = FakeNode::default();
+    fake.state().faults.extend([Fault::DropResponse; 100]);
     let client = client_of(&[&fake]).await;
     let timeout = Duration::from_secs(1);
     let options = PublisherOptions { timeout, window_messages: 1, ..Default::default() };
@@ -175,12 +175,12 @@ async fn a_window_full_of_what_nobody_answers_does_not_hang_the_publisher() {
     assert!(matches!(silent, Err(PublishError::TimedOut { after, .. }) if after == timeout), "{silent:?}");
     let second = tokio::time::timeout(Duration::from_secs(10), publisher.publish("t", payload(1))).await;
     assert_eq!(second.unwrap(), Err(PublishError::NotSent { after: timeout, last: None }));
-    assert!(fake.state().stored.len() <= 1, "what was told that it was not sent is not stored");
+    assert!(fake.state().stored.len() <= 1, "a message reported as not sent must not be stored");
 }
 
 #[tokio::test]
-async fn a_commit_of_more_than_the_window_gives_back_what_it_took() {
-    let fake = Fake::default();
+async fn commit_larger_than_the_window_does_not_enlarge_it() {
+    let fake = FakeNode::default();
     let client = client_of(&[&fake]).await;
     let options = PublisherOptions {
         window_messages: 2,
@@ -190,89 +190,89 @@ async fn a_commit_of_more_than_the_window_gives_back_what_it_took() {
     let publisher = client.publisher(options);
     let commit = (0..5).fold(Commit::new(), |commit, number| commit.publish("t", payload(number)));
     publisher.commit(commit).await.unwrap();
-    fake.state().tricks.extend([Trick::Swallow; 8]);
+    fake.state().faults.extend([Fault::DropResponse; 8]);
     let sent = [publisher.send("t", payload(5)).await, publisher.send("t", payload(6)).await];
     assert!(sent.iter().all(Result::is_ok));
     let beyond = publisher.send("t", payload(7)).await.map(drop);
     assert!(
         matches!(beyond, Err(PublishError::NotSent { .. })),
-        "a third one fits the window of two: {beyond:?}"
+        "a third message must not fit into a window of two: {beyond:?}"
     );
 }
 
 #[tokio::test]
-async fn what_times_out_says_what_the_nodes_said_last() {
-    let fake = Fake::default();
-    fake.state().tricks.extend([Trick::Say(Reason::DiskLow); 100]);
+async fn timeout_includes_the_last_error() {
+    let fake = FakeNode::default();
+    fake.state().faults.extend([Fault::Error(Reason::DiskLow); 100]);
     let client = client_of(&[&fake]).await;
     let publisher =
         client.publisher(PublisherOptions { timeout: Duration::from_millis(500), ..Default::default() });
-    let Err(error) = publisher.publish("t", payload(0)).await else { panic!("it was confirmed") };
+    let Err(error) = publisher.publish("t", payload(0)).await else { panic!("the publish should fail") };
     assert!(error.to_string().contains("DISK_LOW"), "{error}");
     let PublishError::TimedOut { last: Some(last), .. } = error else { panic!("{error:?}") };
     assert_eq!(last.reason, Reason::DiskLow);
 }
 
 #[tokio::test]
-async fn a_silent_node_is_left_and_its_messages_are_confirmed_elsewhere() {
-    let silent = Fake::default();
-    silent.state().tricks.extend([Trick::Swallow; 3]);
+async fn unanswered_messages_are_resent_on_a_new_stream() {
+    let silent = FakeNode::default();
+    silent.state().faults.extend([Fault::DropResponse; 3]);
     let client = client_of(&[&silent]).await;
     assert!(publish_all(&client, 10).await.iter().all(Result::is_ok));
-    assert_eq!(silent.state().stored, all(10));
+    assert_eq!(silent.state().stored, payloads(10));
     assert!(silent.state().streams > 1);
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_is_left_soon_and_one_that_is_slow_is_not() {
-    let fake = Fake::default();
-    let (node, pausing) = (fake.serve().await, Pausing::default());
-    let addresses = [pausing.serve(node.clone()).await, node];
-    let patience = Duration::from_millis(300);
-    let options = ClientOptions { ping_timeout: patience, entropy: Arc::new(First), ..Default::default() };
+async fn hung_node_causes_failover_but_slow_node_does_not() {
+    let fake = FakeNode::default();
+    let (node, proxy) = (fake.serve().await, Proxy::default());
+    let addresses = [proxy.serve(node.clone()).await, node];
+    let ping_timeout = Duration::from_millis(300);
+    let options = ClientOptions { ping_timeout, entropy: Arc::new(FirstNode), ..Default::default() };
     let attempt_timeout = options.attempt_timeout;
     let client = Client::new(&addresses, options).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
-    fake.state().tricks.push_back(Trick::Late);
+    fake.state().faults.push_back(Fault::DelayResponse);
     publisher.publish("t", payload(0)).await.unwrap();
-    assert_eq!(fake.state().streams, 1, "it was slow, and said that it is there");
-    pausing.pause();
+    assert_eq!(fake.state().streams, 1, "a slow node passes the health check");
+    proxy.pause();
     let paused = Instant::now();
     publisher.publish("t", payload(1)).await.unwrap();
-    assert!(paused.elapsed() < attempt_timeout / 2, "left after {:?}", paused.elapsed());
-    assert_eq!(fake.state().stored, all(2));
+    assert!(paused.elapsed() < attempt_timeout / 2, "failed over after {:?}", paused.elapsed());
+    assert_eq!(fake.state().stored, payloads(2));
 }
 
 #[tokio::test]
-async fn a_node_that_takes_no_more_connections_is_not_taken_for_one_that_hangs() {
-    let (fake, pausing) = (Fake::default(), Pausing::default());
-    let address = pausing.serve(fake.serve().await).await;
+async fn node_at_its_connection_limit_is_not_considered_hung() {
+    let (fake, proxy) = (FakeNode::default(), Proxy::default());
+    let address = proxy.serve(fake.serve().await).await;
     let client = Client::new(&[address], ClientOptions::default()).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
     publisher.publish("t", payload(0)).await.unwrap();
-    pausing.fill();
-    fake.state().tricks.push_back(Trick::Late);
+    proxy.refuse_connections();
+    fake.state().faults.push_back(Fault::DelayResponse);
     publisher.publish("t", payload(1)).await.unwrap();
-    assert_eq!(fake.state().streams, 1, "the stream that it has is as good as before");
+    assert_eq!(fake.state().streams, 1, "the existing stream is still in use");
 }
 
 #[tokio::test]
-async fn of_a_batch_that_finds_no_room_halfway_only_the_rest_is_told_that_it_was_not_sent() {
-    let fake = Fake::default();
-    fake.state().tricks.extend([Trick::Swallow; 100]);
+async fn partly_queued_batch_reports_only_the_rest_as_not_sent() {
+    let fake = FakeNode::default();
+    fake.state().faults.extend([Fault::DropResponse; 100]);
     let client = client_of(&[&fake]).await;
     let timeout = Duration::from_secs(1);
     let options = PublisherOptions { timeout, window_messages: 2, ..Default::default() };
     let sent = client.publisher(options).send_batch("t", (0..4).map(payload)).await.unwrap();
-    let told = join_all(sent.into_parts()).await;
-    let is_not_sent: Vec<_> = told.iter().map(|t| matches!(t, Err(PublishError::NotSent { .. }))).collect();
-    assert_eq!(is_not_sent, [false, true], "{told:?}");
-    assert_eq!(fake.state().stored, all(2));
+    let result = join_all(sent.into_parts()).await;
+    let is_not_sent: Vec<_> = result.iter().map(|t| matches!(t, Err(PublishError::NotSent { .. }))).collect();
+    assert_eq!(is_not_sent, [false, true], "{result:?}");
+    assert_eq!(fake.state().stored, payloads(2));
 }
 
 #[tokio::test]
-async fn who_flushes_waits_neither_for_what_is_published_later_nor_for_a_majority_that_is_gone() {
-    let fake = Fake::default();
+async fn flush_does_not_wait_for_later_or_timed_out_messages() {
+    let fake = FakeNode::default();
     let client = client_of(&[&fake]).await;
     let timeout = Duration::from_secs(1);
     let publisher = client.publisher(PublisherOptions { timeout, ..Default::default() });
@@ -284,48 +284,48 @@ async fn who_flushes_waits_neither_for_what_is_published_later_nor_for_a_majorit
         }
     });
     let soon = Duration::from_secs(10);
-    tokio::time::timeout(soon, publisher.flush()).await.expect("others go on publishing");
+    tokio::time::timeout(soon, publisher.flush()).await.expect("flush must not wait for later messages");
     stop.store(true, Ordering::Relaxed);
     publishing.await.unwrap();
     publisher.flush().await;
-    fake.state().tricks.extend([Trick::Swallow; 100]);
+    fake.state().faults.extend([Fault::DropResponse; 100]);
     let sent = publisher.send("t", payload(1)).await.unwrap();
-    tokio::time::timeout(soon, publisher.flush()).await.expect("it was told that its time was over");
+    tokio::time::timeout(soon, publisher.flush()).await.expect("flush must end when the message times out");
     assert!(matches!(sent.await, Err(PublishError::TimedOut { .. })));
 }
 
 #[tokio::test]
-async fn a_large_message_times_out_by_its_deadline_though_no_stream_opens() {
-    let (fake, line) = (Fake::default(), Pausing::default());
-    let address = line.serve(fake.serve().await).await;
+async fn large_message_times_out_even_if_no_stream_opens() {
+    let (fake, proxy) = (FakeNode::default(), Proxy::default());
+    let address = proxy.serve(fake.serve().await).await;
     let client = Client::new(&[address], ClientOptions::default()).unwrap();
     let after = Duration::from_secs(2);
     let publisher = client.publisher(PublisherOptions { timeout: after, ..Default::default() });
     publisher.publish("t", payload(0)).await.unwrap();
-    line.pause();
+    proxy.pause();
     let began = Instant::now();
-    let told = publisher.publish("t", Message::new(vec![7_u8; 1 << 20])).await;
-    assert!(matches!(told, Err(PublishError::TimedOut { .. })), "{told:?}");
+    let result = publisher.publish("t", Message::new(vec![7_u8; 1 << 20])).await;
+    assert!(matches!(result, Err(PublishError::TimedOut { .. })), "{result:?}");
     assert!(began.elapsed() < 2 * after, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
-async fn a_large_message_is_sent_once_though_it_is_on_its_way_longer_than_an_answer_may_take() {
-    let fake = Fake::default();
-    let line = Pausing::slow(Duration::from_millis(25));
-    let address = line.serve(fake.serve().await).await;
+async fn large_message_on_a_slow_link_is_sent_once() {
+    let fake = FakeNode::default();
+    let proxy = Proxy::slow(Duration::from_millis(25));
+    let address = proxy.serve(fake.serve().await).await;
     let options = ClientOptions { attempt_timeout: Duration::from_millis(500), ..Default::default() };
     let client = Client::new(&[address], options).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
-    // 64 times 4 KiB: a second and a half at least.
+    // Sending 64 chunks of 4 KiB takes at least 1.5 s.
     publisher.publish("t", Message::new(vec![7_u8; 256 << 10])).await.unwrap();
     let state = fake.state();
     assert_eq!((state.streams, state.requests.len()), (1, 1));
 }
 
 #[tokio::test]
-async fn a_batch_gets_one_receipt_for_each_request_and_flush_waits_for_all() {
-    let fake = Fake::default();
+async fn batch_has_one_receipt_per_request_and_flush_waits_for_all() {
+    let fake = FakeNode::default();
     let client = client_of(&[&fake]).await;
     let publisher = client.publisher(PublisherOptions::default());
     let receipts = publisher.publish_batch("t", (0..2_500).map(payload)).await.unwrap();
@@ -335,5 +335,5 @@ async fn a_batch_gets_one_receipt_for_each_request_and_flush_waits_for_all() {
         drop(publisher.send("t", payload(number)).await.unwrap());
     }
     publisher.flush().await;
-    assert_eq!(fake.state().stored, all(2_600));
+    assert_eq!(fake.state().stored, payloads(2_600));
 }

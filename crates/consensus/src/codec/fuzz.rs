@@ -1,4 +1,4 @@
-//! Fuzz targets of this crate's decoders: see docs/fuzzing.md.
+//! Fuzz targets of this crate's decoders: see docs/development/fuzzing.md.
 
 use super::message::{
     TransferRequest, TransferResponse, VoteRequest, VoteResponse, decode_transfer, decode_transfer_response,
@@ -15,28 +15,33 @@ use openraft::raft::{StreamAppendError, TransferLeaderError};
 use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::{Incarnation, LogId, NodeId, Voter};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
-/// What is read becomes maps and sets of it: of an address of no bytes, a node of some two hundred.
-const EACH: usize = 64;
+/// Memory allowed per input byte. Decoding builds maps and sets: even an empty address needs a node of about 200 bytes.
+const MEMORY_PER_INPUT_BYTE: usize = 64;
 
-fn voter(source: &mut Source<'_>) -> Voter {
+fn limited<T: PartialEq + Debug>(codec: &Codec<T, DecodeError>) -> Target<'_, T, DecodeError> {
+    Target::new(codec).with_memory_limit(1 << 10, MEMORY_PER_INPUT_BYTE)
+}
+
+pub(super) fn voter(source: &mut Source<'_>) -> Voter {
     Voter { node: NodeId::new(source.number()), incarnation: Incarnation::new(source.number()) }
 }
 
-fn log_id(source: &mut Source<'_>) -> RaftLogId {
+pub(super) fn log_id(source: &mut Source<'_>) -> RaftLogId {
     raft_log_id(LogId { term: source.number(), index: source.number() })
 }
 
-fn perhaps<T>(source: &mut Source<'_>, make: impl Fn(&mut Source<'_>) -> T) -> Option<T> {
+fn optional<T>(source: &mut Source<'_>, make: impl Fn(&mut Source<'_>) -> T) -> Option<T> {
     source.flip().then(|| make(source))
 }
 
-fn vote(source: &mut Source<'_>) -> Vote {
+pub(super) fn vote(source: &mut Source<'_>) -> Vote {
     let (term, voter) = (source.number(), voter(source));
     if source.flip() { Vote::new_committed(term, voter) } else { Vote::new(term, voter) }
 }
 
-fn membership(source: &mut Source<'_>) -> Membership {
+pub(super) fn membership(source: &mut Source<'_>) -> Membership {
     let nodes: BTreeMap<Voter, Peer> =
         (0..=source.below(5)).map(|_| (voter(source), Peer { address: source.text() })).collect();
     let all: Vec<Voter> = nodes.keys().copied().collect();
@@ -45,7 +50,7 @@ fn membership(source: &mut Source<'_>) -> Membership {
     Membership::new(configs, nodes).unwrap()
 }
 
-fn payload(source: &mut Source<'_>) -> Payload {
+pub(super) fn payload(source: &mut Source<'_>) -> Payload {
     match source.byte() % 3 {
         0 => Payload::Blank,
         1 => Payload::Membership(membership(source)),
@@ -53,12 +58,12 @@ fn payload(source: &mut Source<'_>) -> Payload {
     }
 }
 
-/// The fields of an append, which as one are not compared.
+/// The fields of an append request as a tuple, because openraft's type does not implement `PartialEq`.
 type Append = (Vote, Option<RaftLogId>, Option<RaftLogId>, Vec<Entry>);
 
 #[test]
 fn fuzz_append() {
-    let codec = Codec::<Append, Malformed> {
+    let codec = Codec::<Append, DecodeError> {
         encode: |(vote, prev_log_id, leader_commit, entries)| {
             let request = AppendRequest {
                 vote: *vote,
@@ -73,25 +78,25 @@ fn fuzz_append() {
             Ok((append.vote, append.prev_log_id, append.leader_commit, append.entries))
         },
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
         let entry = |source: &mut Source<'_>| Entry { log_id: log_id(source), payload: payload(source) };
         let entries = (0..source.below(4)).map(|_| entry(source)).collect();
-        let append = (vote(source), perhaps(source, log_id), perhaps(source, log_id), entries);
+        let append = (vote(source), optional(source, log_id), optional(source, log_id), entries);
         target.check(source, seen, &append);
     });
 }
 
 #[test]
 fn fuzz_append_response() {
-    let codec = Codec::<AppendResponse, Malformed> {
+    let codec = Codec::<AppendResponse, DecodeError> {
         encode: |response| encode_append_response(response).to_vec(),
         decode: |bytes| decode_append_response(Bytes::copy_from_slice(bytes)),
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
         let response = match source.byte() % 3 {
-            0 => Ok(perhaps(source, log_id)),
+            0 => Ok(optional(source, log_id)),
             1 => Err(StreamAppendError::Conflict(log_id(source))),
             _ => Err(StreamAppendError::HigherVote(vote(source))),
         };
@@ -101,11 +106,11 @@ fn fuzz_append_response() {
 
 #[test]
 fn fuzz_vote() {
-    let codec = Codec::<Vote, Malformed> {
+    let codec = Codec::<Vote, DecodeError> {
         encode: encode_vote,
         decode: |bytes| decode_vote(Bytes::copy_from_slice(bytes)),
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
         let vote = vote(source);
         target.check(source, seen, &vote);
@@ -114,13 +119,13 @@ fn fuzz_vote() {
 
 #[test]
 fn fuzz_vote_request() {
-    let codec = Codec::<VoteRequest, Malformed> {
+    let codec = Codec::<VoteRequest, DecodeError> {
         encode: |request| encode_vote_request(request).to_vec(),
         decode: |bytes| decode_vote_request(Bytes::copy_from_slice(bytes)),
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
-        let mut request = VoteRequest::new(vote(source), perhaps(source, log_id));
+        let mut request = VoteRequest::new(vote(source), optional(source, log_id));
         request.leadership_transfer = source.flip();
         target.check(source, seen, &request);
     });
@@ -128,43 +133,43 @@ fn fuzz_vote_request() {
 
 #[test]
 fn fuzz_vote_response() {
-    let codec = Codec::<VoteResponse, Malformed> {
+    let codec = Codec::<VoteResponse, DecodeError> {
         encode: |response| encode_vote_response(response).to_vec(),
         decode: |bytes| decode_vote_response(Bytes::copy_from_slice(bytes)),
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
-        let response = VoteResponse::new(vote(source), perhaps(source, log_id), source.flip());
+        let response = VoteResponse::new(vote(source), optional(source, log_id), source.flip());
         target.check(source, seen, &response);
     });
 }
 
 #[test]
 fn fuzz_transfer() {
-    let codec = Codec::<TransferRequest, Malformed> {
+    let codec = Codec::<TransferRequest, DecodeError> {
         encode: |request| encode_transfer(request).to_vec(),
         decode: |bytes| decode_transfer(Bytes::copy_from_slice(bytes)),
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
-        let request = TransferRequest::new(vote(source), voter(source), perhaps(source, log_id));
+        let request = TransferRequest::new(vote(source), voter(source), optional(source, log_id));
         target.check(source, seen, &request);
     });
 }
 
 #[test]
 fn fuzz_transfer_response() {
-    let codec = Codec::<TransferResponse, Malformed> {
+    let codec = Codec::<TransferResponse, DecodeError> {
         encode: |response| encode_transfer_response(response).to_vec(),
         decode: |bytes| decode_transfer_response(Bytes::copy_from_slice(bytes)),
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
         let response = match source.byte() % 3 {
             0 => Ok(()),
             1 => Err(TransferLeaderError::VoteChanged { expected: vote(source), actual: vote(source) }),
             _ => {
-                let (expected, actual) = (perhaps(source, log_id), perhaps(source, log_id));
+                let (expected, actual) = (optional(source, log_id), optional(source, log_id));
                 Err(TransferLeaderError::LogNotFlushed { expected, actual })
             }
         };
@@ -174,14 +179,14 @@ fn fuzz_transfer_response() {
 
 #[test]
 fn fuzz_log_entry() {
-    let codec = Codec::<(Payload, bool), Malformed> {
+    let codec = Codec::<(Payload, bool), DecodeError> {
         encode: |(payload, _)| encode_payload(payload).0.to_vec(),
         decode: |bytes| Ok((decode_payload(Bytes::copy_from_slice(bytes), true)?, true)),
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
         let payload = match payload(source) {
-            // Whether there is a block is beside the bytes.
+            // The block flag is stored outside these bytes.
             Payload::Normal(data) => Payload::Normal(EntryData::new(data.bytes, true)),
             payload => payload,
         };
@@ -192,14 +197,14 @@ fn fuzz_log_entry() {
 
 #[test]
 fn fuzz_snapshot_meta() {
-    let codec = Codec::<SnapshotMeta, Malformed> {
+    let codec = Codec::<SnapshotMeta, DecodeError> {
         encode: encode_snapshot_meta,
         decode: |bytes| decode_snapshot_meta(Bytes::copy_from_slice(bytes)),
     };
-    let target = Target::new(&codec).holds(1 << 10, EACH);
+    let target = limited(&codec);
     run!(|source, seen| {
-        let last_membership = StoredMembership::new(perhaps(source, log_id), membership(source));
-        let meta = SnapshotMeta { last_log_id: perhaps(source, log_id), last_membership };
+        let last_membership = StoredMembership::new(optional(source, log_id), membership(source));
+        let meta = SnapshotMeta { last_log_id: optional(source, log_id), last_membership };
         target.check(source, seen, &meta);
     });
 }

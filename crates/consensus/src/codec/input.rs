@@ -1,47 +1,47 @@
-//! Reading bytes that somebody else wrote.
+//! A bounds-checked cursor for decoding, and the decoding error.
 
 use bytes::{Buf, Bytes};
 use quorate_types::{Incarnation, LogId, NodeId, Voter};
 
-/// Bytes that are not what they should be.
+/// Why bytes from the disk or a peer could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
-    /// The bytes end before the thing does.
-    #[error("{what} is cut short")]
-    Short {
-        /// What was being read.
+pub enum DecodeError {
+    /// The input ends too early.
+    #[error("{what} is truncated")]
+    Truncated {
+        /// Name of the value being decoded.
         what: &'static str,
     },
-    /// A format that this version does not know.
+    /// The format version is unknown.
     #[error("{what} has format {found}, this version reads up to {known}")]
     Version {
-        /// What was being read.
+        /// Name of the value being decoded.
         what: &'static str,
-        /// The version that it claims.
+        /// The version in the input.
         found: u8,
-        /// The newest one known here.
+        /// The newest supported version.
         known: u8,
     },
-    /// A tag or flag that has no meaning.
-    #[error("{what} has no variant {found}")]
-    Variant {
-        /// What was being read.
+    /// A tag or flag has an unknown value.
+    #[error("{what} has the unknown tag {found}")]
+    UnknownTag {
+        /// Name of the value being decoded.
         what: &'static str,
         /// The tag.
         found: u8,
     },
-    /// Bytes after the end of the thing.
-    #[error("{what} is followed by {bytes} bytes too many")]
+    /// The input continues after the end of the value.
+    #[error("{what} has {bytes} trailing bytes")]
     Trailing {
-        /// What was being read.
+        /// Name of the value being decoded.
         what: &'static str,
-        /// How many.
+        /// Number of trailing bytes.
         bytes: usize,
     },
-    /// A text that is no UTF-8, or a membership in which a voter has no address.
-    #[error("{what} makes no sense")]
+    /// The value is invalid, for example a string that is not UTF-8 or a voter without an address.
+    #[error("{what} is invalid")]
     Invalid {
-        /// What was being read.
+        /// Name of the value being decoded.
         what: &'static str,
     },
 }
@@ -53,83 +53,84 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// Reads a `what` whose first byte is a version, which must be `known`.
-    pub(crate) fn versioned(what: &'static str, bytes: Bytes, known: u8) -> Result<Self, Malformed> {
+    /// Starts decoding, and checks that the first byte is the version `known`. `what` names the value in errors.
+    pub(crate) fn versioned(what: &'static str, bytes: Bytes, known: u8) -> Result<Self, DecodeError> {
         let mut input = Self { what, rest: bytes };
         match input.u8()? {
             found if found == known => Ok(input),
-            found => Err(Malformed::Version { what, found, known }),
+            found => Err(DecodeError::Version { what, found, known }),
         }
     }
 
-    fn need(&self, bytes: usize) -> Result<(), Malformed> {
-        if self.rest.remaining() < bytes { Err(Malformed::Short { what: self.what }) } else { Ok(()) }
+    fn need(&self, bytes: usize) -> Result<(), DecodeError> {
+        if self.rest.remaining() < bytes { Err(DecodeError::Truncated { what: self.what }) } else { Ok(()) }
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, Malformed> {
+    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
         self.need(1)?;
         Ok(self.rest.get_u8())
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, Malformed> {
+    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
         self.need(4)?;
         Ok(self.rest.get_u32_le())
     }
 
-    pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
+    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
         self.need(8)?;
         Ok(self.rest.get_u64_le())
     }
 
-    pub(crate) fn flag(&mut self) -> Result<bool, Malformed> {
+    pub(crate) fn flag(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            found => Err(self.variant(found)),
+            found => Err(self.unknown_tag(found)),
         }
     }
 
-    /// The next `len` bytes, without copying.
-    pub(crate) fn bytes(&mut self, len: usize) -> Result<Bytes, Malformed> {
+    /// Reads `len` bytes without copying.
+    pub(crate) fn bytes(&mut self, len: usize) -> Result<Bytes, DecodeError> {
         self.need(len)?;
         Ok(self.rest.split_to(len))
     }
 
-    /// How many items of at least `bytes_each` follow. Bounds what a decoder allocates by what it was sent.
-    pub(crate) fn count(&mut self, bytes_each: usize) -> Result<usize, Malformed> {
-        let count = usize::try_from(self.u32()?).map_err(|_| Malformed::Short { what: self.what })?;
+    /// Reads a count of items, and checks that at least `bytes_each` bytes remain per item. This limits what a decoder
+    /// allocates to a multiple of the input size.
+    pub(crate) fn count(&mut self, bytes_each: usize) -> Result<usize, DecodeError> {
+        let count = usize::try_from(self.u32()?).map_err(|_| DecodeError::Truncated { what: self.what })?;
         self.need(count.saturating_mul(bytes_each))?;
         Ok(count)
     }
 
-    pub(crate) fn voter(&mut self) -> Result<Voter, Malformed> {
+    pub(crate) fn voter(&mut self) -> Result<Voter, DecodeError> {
         Ok(Voter { node: NodeId::new(self.u64()?), incarnation: Incarnation::new(self.u64()?) })
     }
 
-    pub(crate) fn log_id(&mut self) -> Result<LogId, Malformed> {
+    pub(crate) fn log_id(&mut self) -> Result<LogId, DecodeError> {
         Ok(LogId { term: self.u64()?, index: self.u64()? })
     }
 
     pub(crate) fn option<T>(
         &mut self,
-        read: impl FnOnce(&mut Self) -> Result<T, Malformed>,
-    ) -> Result<Option<T>, Malformed> {
+        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, DecodeError> {
         if self.flag()? { read(self).map(Some) } else { Ok(None) }
     }
 
-    pub(crate) fn variant(&self, found: u8) -> Malformed {
-        Malformed::Variant { what: self.what, found }
+    pub(crate) fn unknown_tag(&self, found: u8) -> DecodeError {
+        DecodeError::UnknownTag { what: self.what, found }
     }
 
-    pub(crate) fn invalid(&self) -> Malformed {
-        Malformed::Invalid { what: self.what }
+    pub(crate) fn invalid(&self) -> DecodeError {
+        DecodeError::Invalid { what: self.what }
     }
 
-    /// Everything was read.
-    pub(crate) fn end(self) -> Result<(), Malformed> {
+    /// Checks that no input is left.
+    pub(crate) fn end(self) -> Result<(), DecodeError> {
         match self.rest.remaining() {
             0 => Ok(()),
-            bytes => Err(Malformed::Trailing { what: self.what, bytes }),
+            bytes => Err(DecodeError::Trailing { what: self.what, bytes }),
         }
     }
 }

@@ -1,8 +1,12 @@
-//! A membership: `[configs u32] { [voters u32] { [node u64][incarnation u64] } } [members u32] { [node u64]
-//! [incarnation u64][address length u32][address] }`.
+//! The encoding of a group's membership:
+//!
+//! ```text
+//! [configs u32] { [voters u32] { [node u64][incarnation u64] } }
+//! [members u32] { [node u64][incarnation u64][address length u32][address] }
+//! ```
 
 use super::vote::put_voter;
-use super::{Input, Malformed};
+use super::{DecodeError, Input};
 use crate::type_config::{Membership, Peer};
 use bytes::BufMut;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +26,7 @@ pub(super) fn put_membership(out: &mut impl BufMut, membership: &Membership) {
     }
 }
 
-pub(super) fn get_membership(input: &mut Input) -> Result<Membership, Malformed> {
+pub(super) fn get_membership(input: &mut Input) -> Result<Membership, DecodeError> {
     let mut configs = Vec::new();
     for _ in 0..input.count(4)? {
         let mut voters = BTreeSet::new();
@@ -38,11 +42,11 @@ pub(super) fn get_membership(input: &mut Input) -> Result<Membership, Malformed>
         let address = String::from_utf8(input.bytes(len)?.to_vec()).map_err(|_| input.invalid())?;
         members.insert(voter, Peer { address });
     }
-    // A group that has not begun has no configuration at all; openraft's constructor checks the rest.
+    // An uninitialized group has no configs. openraft's constructor validates the rest.
     Membership::new(configs, members).map_err(|_| input.invalid())
 }
 
-/// Counts are of things in memory: far below 2^32.
+/// Writes a count as `u32`. All counts are of items in memory, and far below 2^32.
 pub(super) fn put_count(out: &mut impl BufMut, count: usize) {
     out.put_u32_le(u32::try_from(count).unwrap_or(u32::MAX));
 }

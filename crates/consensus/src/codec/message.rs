@@ -1,32 +1,32 @@
-//! What the members of a group say to each other: the content of a peer frame.
+//! The encoding of Raft's requests and responses, which are the data of peer frames.
 //!
 //! An append is `[version][vote][previous id?][commit id?][entries u32] { [term u64][index u64][flags u8][len u32] }`
-//! followed by the entries' bytes one after the other, so that the receiver slices them out of one buffer.
+//! followed by the bytes of all entries, so that the receiver can slice them out of one buffer.
 
 use super::membership::put_count;
 use super::record::{decode_payload, encode_payload};
 use super::vote::{get_log_id_option, get_vote, put_log_id, put_log_id_option, put_vote, put_voter};
-use super::{Input, Malformed};
+use super::{DecodeError, Input};
 use crate::type_config::{Entry, TypeConfig, raft_log_id};
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderError};
 use quorate_types::Parts;
 
-/// Entries from a leader.
+/// A leader's request to append entries, or a heartbeat.
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-/// How far they match, or why not.
+/// The last matching log id, or the reason why the append was rejected.
 pub(crate) type AppendResponse = StreamAppendResult<TypeConfig>;
-/// A candidate's question.
+/// A candidate's request for a vote or pre-vote.
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
-/// Its answer.
+/// The response to a [`VoteRequest`].
 pub(crate) type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
-/// A leader names its successor.
+/// A leader's request to transfer leadership to a voter.
 pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
-/// The answer to that.
+/// The response to a [`TransferRequest`].
 pub(crate) type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
 
 const VERSION: u8 = 1;
-/// Bytes before an entry's own.
+/// Size of an entry's header in an append request: term, index, flags and length.
 const ENTRY_HEADER: usize = 21;
 const FLAG_BLOCK: u8 = 1;
 
@@ -34,7 +34,7 @@ pub(crate) fn encode_append(request: &AppendRequest) -> Parts {
     let encoded: Vec<(Bytes, bool)> =
         request.entries.iter().map(|entry| encode_payload(&entry.payload)).collect();
     let mut parts = Parts::default();
-    let out = parts.small();
+    let out = parts.inline();
     out.put_u8(VERSION);
     put_vote(out, &request.vote);
     put_log_id_option(out, request.prev_log_id.as_ref());
@@ -49,7 +49,7 @@ pub(crate) fn encode_append(request: &AppendRequest) -> Parts {
     parts
 }
 
-pub(crate) fn decode_append(bytes: Bytes) -> Result<AppendRequest, Malformed> {
+pub(crate) fn decode_append(bytes: Bytes) -> Result<AppendRequest, DecodeError> {
     let mut input = Input::versioned("append request", bytes, VERSION)?;
     let vote = get_vote(&mut input)?;
     let prev_log_id = get_log_id_option(&mut input)?;
@@ -91,13 +91,13 @@ pub(crate) fn encode_append_response(response: &AppendResponse) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_append_response(bytes: Bytes) -> Result<AppendResponse, Malformed> {
+pub(crate) fn decode_append_response(bytes: Bytes) -> Result<AppendResponse, DecodeError> {
     let mut input = Input::versioned("append response", bytes, VERSION)?;
     let response = match input.u8()? {
         0 => Ok(get_log_id_option(&mut input)?),
         1 => Err(StreamAppendError::Conflict(raft_log_id(input.log_id()?))),
         2 => Err(StreamAppendError::HigherVote(get_vote(&mut input)?)),
-        found => return Err(input.variant(found)),
+        found => return Err(input.unknown_tag(found)),
     };
     input.end()?;
     Ok(response)
@@ -112,7 +112,7 @@ pub(crate) fn encode_vote_request(request: &VoteRequest) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_vote_request(bytes: Bytes) -> Result<VoteRequest, Malformed> {
+pub(crate) fn decode_vote_request(bytes: Bytes) -> Result<VoteRequest, DecodeError> {
     let mut input = Input::versioned("vote request", bytes, VERSION)?;
     let vote = get_vote(&mut input)?;
     let last_log_id = get_log_id_option(&mut input)?;
@@ -130,7 +130,7 @@ pub(crate) fn encode_vote_response(response: &VoteResponse) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_vote_response(bytes: Bytes) -> Result<VoteResponse, Malformed> {
+pub(crate) fn decode_vote_response(bytes: Bytes) -> Result<VoteResponse, DecodeError> {
     let mut input = Input::versioned("vote response", bytes, VERSION)?;
     let vote = get_vote(&mut input)?;
     let vote_granted = input.flag()?;
@@ -148,7 +148,7 @@ pub(crate) fn encode_transfer(request: &TransferRequest) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_transfer(bytes: Bytes) -> Result<TransferRequest, Malformed> {
+pub(crate) fn decode_transfer(bytes: Bytes) -> Result<TransferRequest, DecodeError> {
     let mut input = Input::versioned("transfer request", bytes, VERSION)?;
     let from = get_vote(&mut input)?;
     let to = input.voter()?;
@@ -176,7 +176,7 @@ pub(crate) fn encode_transfer_response(response: &TransferResponse) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_transfer_response(bytes: Bytes) -> Result<TransferResponse, Malformed> {
+pub(crate) fn decode_transfer_response(bytes: Bytes) -> Result<TransferResponse, DecodeError> {
     let mut input = Input::versioned("transfer response", bytes, VERSION)?;
     let response = match input.u8()? {
         0 => Ok(()),
@@ -188,7 +188,7 @@ pub(crate) fn decode_transfer_response(bytes: Bytes) -> Result<TransferResponse,
             let expected = get_log_id_option(&mut input)?;
             Err(TransferLeaderError::LogNotFlushed { expected, actual: get_log_id_option(&mut input)? })
         }
-        found => return Err(input.variant(found)),
+        found => return Err(input.unknown_tag(found)),
     };
     input.end()?;
     Ok(response)

@@ -1,8 +1,8 @@
-//! This crate's own formats: what a Raft entry is in the log, what a vote is, and what nodes say to each other.
+//! The binary formats of Raft's entries, votes, snapshot metadata and messages.
 //!
-//! openraft's serde formats change between its versions and are positional under bincode, so none of them is used. Every
-//! format here is little-endian and begins with a version byte; a decoder checks each length against what is left
-//! before it allocates.
+//! openraft's serde formats are not used, because they change between its versions and bincode encodes fields by
+//! position. Every format here is little-endian and begins with a version byte. Decoders check each length against the
+//! remaining input before they allocate.
 
 mod input;
 mod membership;
@@ -16,8 +16,8 @@ mod fuzz;
 #[cfg(test)]
 mod tests;
 
+pub use input::DecodeError;
 pub(crate) use input::Input;
-pub use input::Malformed;
 pub(crate) use message::{
     AppendRequest, AppendResponse, decode_append, decode_append_response, decode_transfer,
     decode_transfer_response, decode_vote_request, decode_vote_response, encode_append,

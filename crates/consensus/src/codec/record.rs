@@ -1,24 +1,24 @@
-//! What a Raft entry is in the log and on the wire.
+//! The encoding of a Raft entry's payload, in the log and on the wire.
 //!
-//! The first byte tells: below [`RESERVED`] it is the version byte of a batch as the machine encodes it, so the payload
-//! of a message is never copied to put something in front of it. From [`RESERVED`] on it is one of this file's kinds.
+//! A first byte below [`RESERVED`] is the version byte of a batch in the state machine's encoding. A batch therefore
+//! needs no prefix, and its messages are never copied to add one. Higher values are the tags defined in this file.
 
 use super::membership::{get_membership, put_membership};
-use super::{Input, Malformed};
+use super::{DecodeError, Input};
 use crate::type_config::{Entry, EntryData, Payload, raft_log_id};
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::Record;
 
-/// First bytes from here on are not a batch's. The machine's entry versions stay below.
+/// The lowest tag. The state machine's entry versions must stay below it.
 const RESERVED: u8 = 0xF0;
-/// An entry without content: a new leader's first.
+/// Tag of the blank entry that a new leader appends first.
 const BLANK: u8 = 0xF0;
-/// A membership, in format 1.
+/// Tag of a membership entry in format 1.
 const MEMBERSHIP: u8 = 0xF1;
-/// Opaque bytes that follow; for what is empty or begins with a reserved byte. No batch does.
+/// Tag for application data that is empty or begins with a reserved byte. Real batches never need it.
 const ESCAPED: u8 = 0xF2;
 
-/// The bytes of an entry and whether they carry a block.
+/// Encodes a payload. Also returns whether it contains a block of messages.
 pub(crate) fn encode_payload(payload: &Payload) -> (Bytes, bool) {
     match payload {
         Payload::Blank => (Bytes::from_static(&[BLANK]), false),
@@ -40,16 +40,16 @@ pub(crate) fn encode_payload(payload: &Payload) -> (Bytes, bool) {
     }
 }
 
-/// Reads [`encode_payload`]'s bytes; a batch in them is not copied.
+/// Decodes the output of [`encode_payload`] without copying a batch.
 ///
 /// # Errors
-/// When they are anything else.
-pub(crate) fn decode_payload(bytes: Bytes, block: bool) -> Result<Payload, Malformed> {
+/// If the bytes are malformed.
+pub(crate) fn decode_payload(bytes: Bytes, block: bool) -> Result<Payload, DecodeError> {
     match bytes.first() {
-        None => Err(Malformed::Short { what: "entry" }),
+        None => Err(DecodeError::Truncated { what: "entry" }),
         Some(first) if *first < RESERVED => Ok(Payload::Normal(EntryData::new(bytes, block))),
         Some(&BLANK) if bytes.len() == 1 => Ok(Payload::Blank),
-        Some(&BLANK) => Err(Malformed::Trailing { what: "blank entry", bytes: bytes.len() - 1 }),
+        Some(&BLANK) => Err(DecodeError::Trailing { what: "blank entry", bytes: bytes.len() - 1 }),
         Some(&MEMBERSHIP) => {
             let mut input = Input::versioned("membership entry", bytes, MEMBERSHIP)?;
             let membership = get_membership(&mut input)?;
@@ -57,19 +57,19 @@ pub(crate) fn decode_payload(bytes: Bytes, block: bool) -> Result<Payload, Malfo
             Ok(Payload::Membership(membership))
         }
         Some(&ESCAPED) => Ok(Payload::Normal(EntryData::new(bytes.slice(1..), block))),
-        Some(found) => Err(Malformed::Variant { what: "entry", found: *found }),
+        Some(found) => Err(DecodeError::UnknownTag { what: "entry", found: *found }),
     }
 }
 
-/// An entry of the log as openraft wants it.
+/// Converts a log record to an openraft entry.
 ///
 /// # Errors
-/// When its bytes are not an entry's.
-pub(crate) fn decode_entry(record: Record) -> Result<Entry, Malformed> {
+/// If the record's bytes are malformed.
+pub(crate) fn decode_entry(record: Record) -> Result<Entry, DecodeError> {
     Ok(Entry { log_id: raft_log_id(record.id), payload: decode_payload(record.bytes, record.block)? })
 }
 
-/// The batch in an entry's bytes, without copying; `None` for Raft's own entries.
+/// Returns the batch in an entry's bytes without copying, or `None` for a blank, membership or malformed entry.
 pub(crate) fn batch_of(bytes: Bytes) -> Option<Bytes> {
     match decode_payload(bytes, false) {
         Ok(Payload::Normal(data)) => Some(data.bytes),

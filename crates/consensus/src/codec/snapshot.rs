@@ -1,15 +1,15 @@
-//! What is stored and sent beside the rows of a snapshot or checkpoint: `[version u8][last log id?][membership's log
-//! id?][membership]`. The version of the state machine is in the rows.
+//! The encoding of the metadata that accompanies the rows of a snapshot or checkpoint:
+//! `[version u8][last log id?][membership's log id?][membership]`. The state machine's version is in the rows.
 
 use super::membership::{get_membership, put_membership};
 use super::vote::{get_log_id_option, put_log_id_option};
-use super::{Input, Malformed};
+use super::{DecodeError, Input};
 use crate::type_config::{SnapshotMeta, StoredMembership};
 use bytes::{BufMut, Bytes};
 
 const VERSION: u8 = 1;
 
-/// The bytes of a snapshot's metadata.
+/// Encodes a snapshot's metadata.
 pub(crate) fn encode_snapshot_meta(meta: &SnapshotMeta) -> Vec<u8> {
     let mut out = Vec::with_capacity(160);
     out.put_u8(VERSION);
@@ -19,11 +19,11 @@ pub(crate) fn encode_snapshot_meta(meta: &SnapshotMeta) -> Vec<u8> {
     out
 }
 
-/// Reads [`encode_snapshot_meta`]'s bytes.
+/// Decodes the output of [`encode_snapshot_meta`].
 ///
 /// # Errors
-/// When they are anything else.
-pub(crate) fn decode_snapshot_meta(bytes: Bytes) -> Result<SnapshotMeta, Malformed> {
+/// If the bytes are malformed.
+pub(crate) fn decode_snapshot_meta(bytes: Bytes) -> Result<SnapshotMeta, DecodeError> {
     let mut input = Input::versioned("snapshot metadata", bytes, VERSION)?;
     let last_log_id = get_log_id_option(&mut input)?;
     let membership_id = get_log_id_option(&mut input)?;

@@ -1,4 +1,4 @@
-//! Every format survives the round trip, and whatever else is read is refused without a panic.
+//! Tests that every format round-trips, and that malformed input is refused without a panic.
 
 use super::message::{
     AppendRequest, TransferRequest, VoteRequest, VoteResponse, decode_transfer, decode_transfer_response,
@@ -7,74 +7,48 @@ use super::message::{
 };
 use super::record::{decode_payload, encode_payload};
 use super::*;
-use crate::type_config::{
-    Entry, EntryData, Membership, Payload, Peer, RaftLogId, SnapshotMeta, StoredMembership, Vote, raft_log_id,
-};
+use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, StoredMembership, Vote};
 use bytes::Bytes;
 use openraft::raft::{StreamAppendError, TransferLeaderError};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_types::{Incarnation, LogId, NodeId, Voter};
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_fuzz::Source;
+use quorate_types::Voter;
 use std::fmt::Debug;
 
-fn voters() -> impl Strategy<Value = Voter> {
-    (any::<u64>(), any::<u64>())
-        .prop_map(|(node, life)| Voter { node: NodeId::new(node), incarnation: Incarnation::new(life) })
-}
-
-fn log_ids() -> impl Strategy<Value = RaftLogId> {
-    (any::<u64>(), any::<u64>()).prop_map(|(term, index)| raft_log_id(LogId { term, index }))
-}
-
-fn votes() -> impl Strategy<Value = Vote> {
-    (any::<u64>(), voters(), any::<bool>()).prop_map(|(term, voter, committed)| match committed {
-        true => Vote::new_committed(term, voter),
-        false => Vote::new(term, voter),
-    })
-}
-
-fn memberships() -> impl Strategy<Value = Membership> {
-    let members = vec((voters(), "[a-z]{0,9}:[0-9]{1,5}"), 1..6);
-    (members, any::<prop::sample::Index>(), any::<bool>()).prop_map(|(members, cut, joint)| {
-        let nodes: BTreeMap<Voter, Peer> =
-            members.into_iter().map(|(voter, address)| (voter, Peer { address })).collect();
-        let all: Vec<Voter> = nodes.keys().copied().collect();
-        let some: BTreeSet<Voter> = all[..=cut.index(all.len())].iter().copied().collect();
-        let configs = if joint { vec![some, all.into_iter().collect()] } else { vec![some] };
-        Membership::new(configs, nodes).unwrap()
-    })
-}
-
-fn payloads() -> impl Strategy<Value = Payload> {
-    prop_oneof![
-        Just(Payload::Blank),
-        memberships().prop_map(Payload::Membership),
-        (vec(any::<u8>(), 0..200), any::<bool>())
-            .prop_map(|(bytes, block)| Payload::Normal(EntryData::new(bytes.into(), block))),
-    ]
+/// Turns a generator of the fuzz targets into a strategy.
+fn generated<T: Debug>(generate: fn(&mut Source<'_>) -> T) -> impl Strategy<Value = T> {
+    vec(any::<u8>(), 256).prop_map(move |bytes| generate(&mut Source::new(&bytes)))
 }
 
 fn appends() -> impl Strategy<Value = AppendRequest> {
-    let entries = vec((log_ids(), payloads()), 0..5);
-    (votes(), prop::option::of(log_ids()), prop::option::of(log_ids()), entries).prop_map(
-        |(vote, prev_log_id, leader_commit, entries)| AppendRequest {
+    let entries = vec((generated(fuzz::log_id), generated(fuzz::payload)), 0..5);
+    (
+        generated(fuzz::vote),
+        prop::option::of(generated(fuzz::log_id)),
+        prop::option::of(generated(fuzz::log_id)),
+        entries,
+    )
+        .prop_map(|(vote, prev_log_id, leader_commit, entries)| AppendRequest {
             vote,
             prev_log_id,
             leader_commit,
             entries: entries.into_iter().map(|(log_id, payload)| Entry { log_id, payload }).collect(),
-        },
-    )
+        })
 }
 
-/// Every proper prefix is refused, so is anything after the end, and no flipped byte makes a decoder panic.
-fn refuses_damage<T: Debug>(bytes: &Bytes, decode: impl Fn(Bytes) -> Result<T, Malformed>) {
+/// Asserts that truncated or extended input is refused, and that no flipped byte makes the decoder panic.
+fn assert_damage_is_refused<T: Debug>(bytes: &Bytes, decode: impl Fn(Bytes) -> Result<T, DecodeError>) {
     for len in 0..bytes.len() {
-        assert!(decode(bytes.slice(..len)).is_err(), "a prefix of {len} of {} bytes was taken", bytes.len());
+        assert!(
+            decode(bytes.slice(..len)).is_err(),
+            "a prefix of {len} of {} bytes was accepted",
+            bytes.len()
+        );
     }
     let mut longer = bytes.to_vec();
     longer.push(0);
-    assert!(decode(longer.into()).is_err(), "a trailing byte was taken");
+    assert!(decode(longer.into()).is_err(), "a trailing byte was accepted");
     for at in 0..bytes.len() {
         let mut flipped = bytes.to_vec();
         flipped[at] ^= 0xFF;
@@ -86,44 +60,49 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_payload_survives_the_round_trip(payload in payloads()) {
+    fn payload_round_trips(payload in generated(fuzz::payload)) {
         let (bytes, block) = encode_payload(&payload);
         prop_assert_eq!(decode_payload(bytes, block).unwrap(), payload);
     }
 
     #[test]
-    fn an_append_survives_the_round_trip_and_damage_is_refused(request in appends()) {
+    fn append_request_round_trips_and_damage_is_refused(request in appends()) {
         let bytes = encode_append(&request).concat();
         let read = decode_append(bytes.clone()).unwrap();
         prop_assert_eq!(read.vote, request.vote);
         prop_assert_eq!(read.prev_log_id, request.prev_log_id);
         prop_assert_eq!(read.leader_commit, request.leader_commit);
         prop_assert_eq!(read.entries, request.entries);
-        refuses_damage(&bytes, decode_append);
+        assert_damage_is_refused(&bytes, decode_append);
     }
 
     #[test]
-    fn votes_and_their_answers_survive_the_round_trip(
-        vote in votes(), last in prop::option::of(log_ids()), granted in any::<bool>(), transfer in any::<bool>()
+    fn vote_messages_round_trip(
+        vote in generated(fuzz::vote),
+        last in prop::option::of(generated(fuzz::log_id)),
+        granted in any::<bool>(),
+        transfer in any::<bool>(),
     ) {
         let bytes = Bytes::from(encode_vote(&vote));
         prop_assert_eq!(decode_vote(bytes.clone()).unwrap(), vote);
-        refuses_damage(&bytes, decode_vote);
+        assert_damage_is_refused(&bytes, decode_vote);
 
         let mut request = VoteRequest::new(vote, last);
         request.leadership_transfer = transfer;
         let bytes = encode_vote_request(&request);
         prop_assert_eq!(decode_vote_request(bytes.clone()).unwrap(), request);
-        refuses_damage(&bytes, decode_vote_request);
+        assert_damage_is_refused(&bytes, decode_vote_request);
 
         let response = VoteResponse::new(vote, last, granted);
         let bytes = encode_vote_response(&response);
         prop_assert_eq!(decode_vote_response(bytes.clone()).unwrap(), response);
-        refuses_damage(&bytes, decode_vote_response);
+        assert_damage_is_refused(&bytes, decode_vote_response);
     }
 
     #[test]
-    fn append_answers_survive_the_round_trip(vote in votes(), at in log_ids(), some in any::<bool>()) {
+    fn append_responses_round_trip(
+        vote in generated(fuzz::vote), at in generated(fuzz::log_id), some in any::<bool>()
+    ) {
         for answer in [
             Ok(some.then_some(at)),
             Err(StreamAppendError::Conflict(at)),
@@ -131,18 +110,21 @@ proptest! {
         ] {
             let bytes = encode_append_response(&answer);
             prop_assert_eq!(decode_append_response(bytes.clone()).unwrap(), answer);
-            refuses_damage(&bytes, decode_append_response);
+            assert_damage_is_refused(&bytes, decode_append_response);
         }
     }
 
     #[test]
-    fn transfers_survive_the_round_trip(
-        from in votes(), actual in votes(), to in voters(), last in prop::option::of(log_ids())
+    fn transfer_messages_round_trip(
+        from in generated(fuzz::vote),
+        actual in generated(fuzz::vote),
+        to in generated(fuzz::voter),
+        last in prop::option::of(generated(fuzz::log_id)),
     ) {
         let request = TransferRequest::new(from, to, last);
         let bytes = encode_transfer(&request);
         prop_assert_eq!(decode_transfer(bytes.clone()).unwrap(), request);
-        refuses_damage(&bytes, decode_transfer);
+        assert_damage_is_refused(&bytes, decode_transfer);
         for answer in [
             Ok(()),
             Err(TransferLeaderError::VoteChanged { expected: from, actual }),
@@ -150,18 +132,20 @@ proptest! {
         ] {
             let bytes = encode_transfer_response(&answer);
             prop_assert_eq!(decode_transfer_response(bytes.clone()).unwrap(), answer);
-            refuses_damage(&bytes, decode_transfer_response);
+            assert_damage_is_refused(&bytes, decode_transfer_response);
         }
     }
 
     #[test]
-    fn snapshot_metadata_survives_the_round_trip(
-        last in prop::option::of(log_ids()), at in prop::option::of(log_ids()), membership in memberships()
+    fn snapshot_metadata_round_trips(
+        last in prop::option::of(generated(fuzz::log_id)),
+        at in prop::option::of(generated(fuzz::log_id)),
+        membership in generated(fuzz::membership),
     ) {
         let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(at, membership) };
         let bytes = Bytes::from(encode_snapshot_meta(&meta));
         prop_assert_eq!(decode_snapshot_meta(bytes.clone()).unwrap(), meta);
-        refuses_damage(&bytes, decode_snapshot_meta);
+        assert_damage_is_refused(&bytes, decode_snapshot_meta);
     }
 
     #[test]
@@ -175,7 +159,7 @@ proptest! {
 }
 
 #[test]
-fn a_batch_is_not_copied_on_its_way_into_the_log_and_out_of_it() {
+fn batch_is_encoded_and_decoded_without_a_copy() {
     let batch = Bytes::from(vec![1_u8; 1 << 16]);
     let (bytes, block) = encode_payload(&Payload::Normal(EntryData::new(batch.clone(), true)));
     assert!(block);
@@ -184,8 +168,8 @@ fn a_batch_is_not_copied_on_its_way_into_the_log_and_out_of_it() {
 }
 
 #[test]
-fn a_length_beyond_the_input_allocates_nothing() {
-    // 2^32 - 1 entries are announced, none follows.
+fn count_beyond_the_input_is_refused_before_allocating() {
+    // The count says 2^32 - 1 entries, but none follows.
     let mut bytes = encode_append(&AppendRequest {
         vote: Vote::new(1, Voter::from(1)),
         prev_log_id: None,
@@ -196,5 +180,5 @@ fn a_length_beyond_the_input_allocates_nothing() {
     .to_vec();
     let len = bytes.len();
     bytes[len - 4..].fill(0xFF);
-    assert_eq!(decode_append(bytes.into()).unwrap_err(), Malformed::Short { what: "append request" });
+    assert_eq!(decode_append(bytes.into()).unwrap_err(), DecodeError::Truncated { what: "append request" });
 }

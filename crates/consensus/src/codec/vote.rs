@@ -1,14 +1,14 @@
-//! A vote: `[version u8][term u64][node u64][incarnation u64][committed u8]`. And the small things that other formats
-//! are made of.
+//! The encoding of a vote, `[version u8][term u64][node u64][incarnation u64][committed u8]`, and of the voter ids and
+//! log ids that other formats contain.
 
-use super::{Input, Malformed};
+use super::{DecodeError, Input};
 use crate::type_config::{LeaderId, RaftLogId, Vote, log_id, raft_log_id};
 use bytes::{BufMut, Bytes};
 use quorate_types::Voter;
 
 const VERSION: u8 = 1;
 
-/// A vote for the log or the wire.
+/// Encodes a vote for the log or the wire.
 pub(crate) fn encode_vote(vote: &Vote) -> Vec<u8> {
     let mut out = Vec::with_capacity(26);
     out.put_u8(VERSION);
@@ -16,11 +16,11 @@ pub(crate) fn encode_vote(vote: &Vote) -> Vec<u8> {
     out
 }
 
-/// Reads [`encode_vote`]'s bytes.
+/// Decodes the output of [`encode_vote`].
 ///
 /// # Errors
-/// When they are anything else.
-pub(crate) fn decode_vote(bytes: Bytes) -> Result<Vote, Malformed> {
+/// If the bytes are malformed.
+pub(crate) fn decode_vote(bytes: Bytes) -> Result<Vote, DecodeError> {
     let mut input = Input::versioned("vote", bytes, VERSION)?;
     let vote = get_vote(&mut input)?;
     input.end()?;
@@ -33,7 +33,7 @@ pub(super) fn put_vote(out: &mut impl BufMut, vote: &Vote) {
     out.put_u8(u8::from(vote.committed));
 }
 
-pub(super) fn get_vote(input: &mut Input) -> Result<Vote, Malformed> {
+pub(super) fn get_vote(input: &mut Input) -> Result<Vote, DecodeError> {
     let term = input.u64()?;
     let voted_for = input.voter()?;
     Ok(Vote { leader_id: LeaderId { term, voted_for }, committed: input.flag()? })
@@ -57,6 +57,6 @@ pub(super) fn put_log_id_option(out: &mut impl BufMut, id: Option<&RaftLogId>) {
     }
 }
 
-pub(super) fn get_log_id_option(input: &mut Input) -> Result<Option<RaftLogId>, Malformed> {
+pub(super) fn get_log_id_option(input: &mut Input) -> Result<Option<RaftLogId>, DecodeError> {
     Ok(input.option(Input::log_id)?.map(raft_log_id))
 }

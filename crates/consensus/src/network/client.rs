@@ -1,9 +1,10 @@
-//! openraft's network: one client per group, peer and purpose, over the channel that all groups share.
+//! Implements openraft's network traits. Each group has its own clients for each peer, but all groups share one channel
+//! per peer.
 
-use super::appending::{Appending, Way};
+use super::append_stream::{AppendStream, AppendTarget};
 use super::peers::Peers;
-use super::send::send_snapshot;
-use crate::codec::{self, AppendRequest, AppendResponse, Malformed};
+use super::snapshot_sender::send_snapshot;
+use crate::codec::{self, AppendRequest, AppendResponse, DecodeError};
 use crate::replica::{Image, Replica};
 use crate::type_config::{Peer, SnapshotMeta, TypeConfig, Vote, log_id};
 use bytes::Bytes;
@@ -34,13 +35,13 @@ use tonic::{Response, Status};
 pub(super) type RpcError = RPCError<TypeConfig>;
 type AppendResults<'s> = BoxStream<'s, Result<AppendResponse, RpcError>>;
 
-/// Makes the clients of one group.
-pub(crate) struct Factory {
+/// Creates the clients of one group.
+pub(crate) struct ClientFactory {
     peers: Arc<Peers>,
     replica: Arc<Replica>,
 }
 
-impl Factory {
+impl ClientFactory {
     pub(crate) fn new(peers: Arc<Peers>, replica: Arc<Replica>) -> Self {
         Self { peers, replica }
     }
@@ -58,7 +59,7 @@ impl Factory {
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Factory {
+impl RaftNetworkFactory<TypeConfig> for ClientFactory {
     type Network = Client;
 
     async fn new_client(&mut self, target: Voter, peer: &Peer) -> Client {
@@ -70,14 +71,14 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
     }
 }
 
-/// Speaks to one peer for one group. Every error of the transport is [`Unreachable`]: openraft backs off from that, and
-/// retries anything else at once.
+/// Sends one group's Raft messages to one peer. Every transport error is reported as [`Unreachable`], because openraft
+/// backs off only after that error and retries all others at once.
 pub(crate) struct Client {
-    /// Or why the peer's address is none.
+    /// The channel to the peer, or the error if its address is invalid.
     channel: Result<Channel, AnyError>,
     link: Link,
     group: u64,
-    /// A heartbeat is one request: no stream is opened for it.
+    /// Whether appends are unary calls instead of a stream. True for the heartbeat client.
     unary: bool,
     request_timeout: Duration,
     transfer_idle_timeout: Duration,
@@ -88,15 +89,15 @@ pub(super) fn unreachable<E: std::error::Error + 'static>(error: &E) -> Unreacha
     Unreachable::new(error)
 }
 
-pub(super) fn refused(status: Status) -> RpcError {
+pub(super) fn status_error(status: Status) -> RpcError {
     RPCError::Unreachable(unreachable(&status))
 }
 
-pub(super) fn too_late(what: &'static str) -> RpcError {
-    RPCError::Unreachable(unreachable(&AnyError::error(format!("{what} was not answered in time"))))
+pub(super) fn timeout_error(what: &'static str) -> RpcError {
+    RPCError::Unreachable(unreachable(&AnyError::error(format!("{what} timed out"))))
 }
 
-pub(super) fn garbled(error: Malformed) -> RpcError {
+pub(super) fn malformed_response(error: DecodeError) -> RpcError {
     RPCError::Unreachable(unreachable(&error))
 }
 
@@ -104,6 +105,11 @@ pub(super) fn stub(channel: Channel) -> RaftClient<Channel> {
     RaftClient::new(channel)
         .max_decoding_message_size(PEER_BYTES_MAX)
         .max_encoding_message_size(PEER_BYTES_MAX)
+}
+
+/// Returns a gRPC client for the peer at `address`.
+pub(super) fn stub_for(peers: &Peers, address: &str) -> Result<RaftClient<Channel>, Status> {
+    peers.channel(address).map(stub).map_err(|error| Status::unavailable(error.to_string()))
 }
 
 impl Client {
@@ -124,12 +130,12 @@ impl Client {
         what: &'static str,
         ttl: Duration,
         call: impl Future<Output = Result<Response<Frame>, Status>>,
-        decode: impl FnOnce(Bytes) -> Result<T, Malformed>,
+        decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
     ) -> Result<T, RpcError> {
         match timeout(ttl, call).await {
-            Ok(Ok(response)) => decode(response.into_inner().data).map_err(garbled),
-            Ok(Err(status)) => Err(refused(status)),
-            Err(_) => Err(too_late(what)),
+            Ok(Ok(response)) => decode(response.into_inner().data).map_err(malformed_response),
+            Ok(Err(status)) => Err(status_error(status)),
+            Err(_) => Err(timeout_error(what)),
         }
     }
 
@@ -144,12 +150,12 @@ impl Client {
         Ok(stream::iter([Ok(answer)]).boxed())
     }
 
-    fn way(&self) -> Result<Way, RpcError> {
-        Ok(Way {
+    fn append_target(&self) -> Result<AppendTarget, RpcError> {
+        Ok(AppendTarget {
             channel: self.channel()?,
             frame: self.frame(Bytes::new()),
             replica: Arc::clone(&self.replica),
-            patience: self.request_timeout,
+            request_timeout: self.request_timeout,
         })
     }
 }
@@ -177,7 +183,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             if this.unary {
                 return this.append_once(first, option.hard_ttl()).await;
             }
-            Ok(Appending::open(this.way()?, first, input).await?.answers().boxed())
+            Ok(AppendStream::open(this.append_target()?, first, input).await?.responses().boxed())
         })
     }
 }
@@ -213,7 +219,7 @@ impl NetTransferLeader<TypeConfig> for Client {
         let mut stub = self.stub()?;
         let frame = self.frame(codec::encode_transfer(&request));
         let call = stub.transfer_leader(frame);
-        self.call("a transfer of leadership", option.hard_ttl(), call, codec::decode_transfer_response).await
+        self.call("a leadership transfer", option.hard_ttl(), call, codec::decode_transfer_response).await
     }
 }
 
@@ -231,7 +237,7 @@ impl NetSnapshot<TypeConfig> for Client {
             Ok(channel) => stub(channel.clone()),
             Err(error) => return Err(StreamingError::Unreachable(unreachable(error))),
         };
-        // openraft goes on after this entry, although the follower may get more.
+        // openraft resumes replication after this entry, even if the snapshot that is sent is newer.
         let last = snapshot.meta.last_log_id.as_ref().map(log_id);
         let header = |meta: &SnapshotMeta| quorate_wire::peer::SnapshotHeader {
             link: Some(self.link.clone()),
@@ -246,7 +252,7 @@ impl NetSnapshot<TypeConfig> for Client {
             sent = sending => match sent {
                 Ok(vote) => Ok(SnapshotResponse::new(vote)),
                 Err(error) => {
-                    tracing::warn!(group = self.group, %error, "snapshot not sent");
+                    tracing::warn!(group = self.group, %error, "failed to send a snapshot");
                     Err(StreamingError::Unreachable(unreachable(&error)))
                 }
             },

@@ -1,14 +1,14 @@
-//! Raft's messages between nodes: openraft's network over `quorate.peer.v1`, and the service that answers it.
+//! Raft's messages between nodes: the client and the server of the gRPC service `quorate.peer.v1.Raft`.
 
-mod appending;
+mod append_stream;
 mod client;
-mod find;
 mod peers;
-mod receive;
-mod send;
+mod repair_requests;
 mod service;
+mod snapshot_receiver;
+mod snapshot_sender;
 
-pub(crate) use client::Factory;
-pub(crate) use find::{ask_for_entry, ask_for_snapshot};
+pub(crate) use client::ClientFactory;
 pub(crate) use peers::Peers;
+pub(crate) use repair_requests::{request_entry, request_snapshot};
 pub use service::RaftService;

@@ -1,7 +1,10 @@
-//! The channels to other nodes, and who speaks to whom on them.
+//! The channels to other nodes, and the validation of links.
+//!
+//! Every Raft message carries a *link*: the cluster id, the sender and the intended receiver. A node refuses messages
+//! for another cluster or another incarnation.
 
 use crate::options::ConsensusOptions;
-use crate::pulse::Pulse;
+use crate::tick_schedule::TickSchedule;
 use quorate_types::{ClusterId, Voter};
 use quorate_wire::peer::Link;
 use quorate_wire::{AddressError, Connect, member, voter};
@@ -11,24 +14,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use thiserror::Error;
 use tonic::transport::Channel;
 
-/// Who this node is among its peers, and one channel to each of them: all groups share it.
+/// This node's identity and one channel per peer, shared by all groups.
 pub(crate) struct Peers {
     me: Voter,
     cluster: ClusterId,
     connect: Arc<dyn Connect>,
     options: Arc<ConsensusOptions>,
-    pulse: Pulse,
+    tick_schedule: TickSchedule,
     channels: Mutex<BTreeMap<String, Channel>>,
 }
 
-/// A frame that is not for this node, or not from its cluster (DESIGN §6.1).
+/// Why a frame's link is invalid: it is missing, or names another cluster or receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum WrongLink {
-    #[error("the frame does not say who sent it to whom")]
+pub(crate) enum LinkError {
+    #[error("the frame does not name its sender and receiver")]
     Missing,
     #[error("the frame is for cluster {theirs:?}, this node belongs to {ours}")]
     Cluster { ours: ClusterId, theirs: String },
-    #[error("the frame is for {target}, this node is {me}: its disk is another one")]
+    #[error("the frame is for {target}, but this node is {me}, which has a different data directory")]
     Target { me: Voter, target: Voter },
 }
 
@@ -39,7 +42,14 @@ impl Peers {
         connect: Arc<dyn Connect>,
         options: Arc<ConsensusOptions>,
     ) -> Self {
-        Self { me, cluster, connect, options, pulse: Pulse::begin(), channels: Mutex::new(BTreeMap::new()) }
+        Self {
+            me,
+            cluster,
+            connect,
+            options,
+            tick_schedule: TickSchedule::start(),
+            channels: Mutex::new(BTreeMap::new()),
+        }
     }
 
     pub(crate) fn me(&self) -> Voter {
@@ -50,12 +60,12 @@ impl Peers {
         &self.options
     }
 
-    /// When the groups of this node show themselves, together.
-    pub(crate) fn pulse(&self) -> Pulse {
-        self.pulse
+    /// Returns the schedule on which all groups of this node send heartbeats.
+    pub(crate) fn tick_schedule(&self) -> TickSchedule {
+        self.tick_schedule
     }
 
-    /// The channel to an address, made when first asked for. It reconnects by itself.
+    /// Returns the channel to an address, creating it on first use. It reconnects automatically.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, AddressError> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(address) {
@@ -66,15 +76,15 @@ impl Peers {
         Ok(channel)
     }
 
-    /// Whether anybody listens at an address.
+    /// Checks whether a process listens at `address`.
     ///
     /// # Errors
-    /// As connecting fails: `ConnectionRefused` when nobody does.
+    /// The connection error, which is `ConnectionRefused` if no process listens.
     pub(crate) async fn probe(&self, address: &str) -> io::Result<()> {
         self.connect.probe(address).await
     }
 
-    /// From this node to `target`.
+    /// Returns the link from this node to `target`.
     pub(crate) fn link(&self, target: Voter) -> Link {
         Link {
             cluster_id: self.cluster.to_string(),
@@ -83,18 +93,19 @@ impl Peers {
         }
     }
 
-    /// Whether a frame is for this node, in this life of its disk and this cluster.
+    /// Checks that a frame is addressed to this cluster, node and incarnation.
     ///
-    /// The source's incarnation is not compared with a membership: a replica that was away may know only the former
-    /// incarnation of its present leader. That a former incarnation has no say is Raft's own rule: it is no voter.
-    pub(crate) fn check(&self, link: Option<&Link>) -> Result<(), WrongLink> {
-        let link = link.ok_or(WrongLink::Missing)?;
+    /// The sender's incarnation is not checked against the membership, because a replica that was offline may know only
+    /// an earlier incarnation of its current leader. Raft itself ignores an earlier incarnation, which is no longer a
+    /// voter.
+    pub(crate) fn check(&self, link: Option<&Link>) -> Result<(), LinkError> {
+        let link = link.ok_or(LinkError::Missing)?;
         if ClusterId::parse(&link.cluster_id) != Some(self.cluster) {
-            return Err(WrongLink::Cluster { ours: self.cluster, theirs: link.cluster_id.clone() });
+            return Err(LinkError::Cluster { ours: self.cluster, theirs: link.cluster_id.clone() });
         }
-        let target = link.target.as_ref().map(voter).ok_or(WrongLink::Missing)?;
+        let target = link.target.as_ref().map(voter).ok_or(LinkError::Missing)?;
         if target != self.me {
-            return Err(WrongLink::Target { me: self.me, target });
+            return Err(LinkError::Target { me: self.me, target });
         }
         Ok(())
     }

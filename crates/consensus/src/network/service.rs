@@ -1,13 +1,13 @@
-//! The service that peers' clients call.
+//! The server side of the gRPC service `quorate.peer.v1.Raft`.
 
-use super::find::find_entry;
-use super::peers::WrongLink;
-use super::receive::{Receiver, receive_snapshot};
-use super::send::send_current_snapshot;
-use crate::codec::{self, Malformed};
+use super::peers::LinkError;
+use super::repair_requests::find_entry;
+use super::snapshot_receiver::{InstallTarget, receive_snapshot};
+use super::snapshot_sender::send_current_snapshot;
+use crate::codec::{self, DecodeError};
 use crate::group::Group;
-use crate::registry::Groups;
-use crate::repair::is_waiting;
+use crate::registry::RegistryState;
+use crate::repair::is_blocked_by_damage;
 use crate::type_config::{Raft, log_id};
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -20,34 +20,38 @@ use quorate_wire::peer::{
 use quorate_wire::{PEER_BYTES_MAX, status_of, voter as voter_of};
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Hands peers' frames to the groups that they are for; refuses those of another cluster or for another incarnation.
+/// Passes Raft messages from peers to their groups. Refuses messages for another cluster or incarnation.
 #[derive(Clone)]
 pub struct RaftService {
-    groups: Arc<Groups>,
+    groups: Arc<RegistryState>,
 }
 
 impl RaftService {
-    pub(crate) fn server(groups: Arc<Groups>) -> RaftServer<Self> {
+    pub(crate) fn server(groups: Arc<RegistryState>) -> RaftServer<Self> {
         RaftServer::new(Self { groups })
             .max_decoding_message_size(PEER_BYTES_MAX)
             .max_encoding_message_size(PEER_BYTES_MAX)
     }
 
-    /// The group that a frame is for.
+    /// Checks a frame's link and returns its group.
     fn group_of(&self, frame: &Frame) -> Result<Group, Status> {
         self.groups.peers().check(frame.link.as_ref()).map_err(wrong_link)?;
         self.groups.get(GroupId::new(frame.group)).ok_or_else(|| no_group(frame.group))
     }
 }
 
-/// The Raft that is to vote for somebody whose log ends with `last`. A replica that has not come as far yet as one that was here
-/// before does not know what that one helped to confirm: it votes for nobody who has less than that had (Raft §5.4.1).
-fn voter(group: &Group, last: Option<LogId>) -> Result<&Raft, Status> {
-    match group.replica().storage().owed().filter(|had| last < Some(*had)) {
-        Some(had) => Err(Status::unavailable(format!(
-            "this node has had group {} up to {had} once: it votes for nobody who has less",
+/// Returns the group's Raft instance if it may vote for a candidate whose log ends at `last`.
+///
+/// A replica that was removed from this node may have helped to commit entries that its successor does not have yet.
+/// Until the successor has caught up, it refuses candidates whose log is behind that of the removed replica (Raft
+/// §5.4.1).
+fn raft_if_eligible(group: &Group, last: Option<LogId>) -> Result<&Raft, Status> {
+    match group.replica().storage().catch_up_target().filter(|required| last < Some(*required)) {
+        Some(required) => Err(Status::unavailable(format!(
+            "this node once had the log of group {} up to {required}, and does not vote for a candidate that is behind it",
             group.id()
         ))),
         None => Ok(group.raft()),
@@ -58,27 +62,27 @@ fn no_group(id: u64) -> Status {
     Status::unavailable(format!("group {id} does not run on this node"))
 }
 
-fn wrong_link(error: WrongLink) -> Status {
+fn wrong_link(error: LinkError) -> Status {
     tracing::debug!(%error, "frame refused");
     let reason = match error {
-        WrongLink::Missing => Reason::InvalidArgument,
-        WrongLink::Cluster { .. } => Reason::WrongCluster,
-        WrongLink::Target { .. } => Reason::WrongIncarnation,
+        LinkError::Missing => Reason::InvalidArgument,
+        LinkError::Cluster { .. } => Reason::WrongCluster,
+        LinkError::Target { .. } => Reason::WrongIncarnation,
     };
     status_of(&Refusal::new(reason, error.to_string()))
 }
 
-fn malformed(error: Malformed) -> Status {
+fn malformed(error: DecodeError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-/// The replica has ended, or is about to.
+/// The status for a replica that has stopped or is stopping.
 fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
-/// An answer on the connection that the question came on needs no link.
-fn answer(data: Bytes) -> Frame {
+/// Builds a response frame. It needs no link, because it returns on the connection of the request.
+fn response_frame(data: Bytes) -> Frame {
     Frame { link: None, group: 0, data }
 }
 
@@ -94,13 +98,13 @@ impl raft_server::Raft for RaftService {
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<FrameStream>, Status> {
         let mut frames = request.into_inner();
-        // The first frame names the group; openraft's own stream does the rest.
-        let first = frames.message().await?.ok_or_else(|| Status::invalid_argument("an empty stream"))?;
+        // The first frame names the group. openraft then processes the whole stream.
+        let first = frames.message().await?.ok_or_else(|| Status::invalid_argument("the stream is empty"))?;
         let group = self.group_of(&first)?;
         let raft = group.raft().clone();
-        let requests = requests(self.clone(), group, first, frames);
+        let requests = append_requests(self.clone(), group, first, frames);
         let answers = raft.stream_append(requests).map(|result| match result {
-            Ok(result) => Ok(answer(codec::encode_append_response(&result))),
+            Ok(result) => Ok(response_frame(codec::encode_append_response(&result))),
             Err(fatal) => Err(stopped(fatal)),
         });
         Ok(Response::new(answers.boxed()))
@@ -110,55 +114,55 @@ impl raft_server::Raft for RaftService {
         let frame = request.into_inner();
         let group = self.group_of(&frame)?;
         let append = codec::decode_append(frame.data).map_err(malformed)?;
-        group.hear(append.vote.leader_id.term, append.vote.leader_id.voted_for);
+        group.record_leader_contact(append.vote.leader_id.term, append.vote.leader_id.voted_for);
         let previous = append.prev_log_id;
         let last = append.entries.last().map(|entry| entry.log_id).or(previous);
         let result = group.raft().append_entries(append).await.map_err(stopped)?;
         if result.is_conflict() && previous.is_none() {
-            // Nothing comes before the beginning: nothing can conflict with it.
-            return Err(Status::internal("a conflict before the first entry"));
+            // An append at the start of the log has no previous entry that could conflict.
+            return Err(Status::internal("unexpected conflict at the start of the log"));
         }
         let result = result.into_stream_result(previous, last);
-        Ok(Response::new(answer(codec::encode_append_response(&result))))
+        Ok(Response::new(response_frame(codec::encode_append_response(&result))))
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let frame = request.into_inner();
         let group = self.group_of(&frame)?;
         let vote = codec::decode_vote_request(frame.data).map_err(malformed)?;
-        let raft = voter(&group, vote.last_log_id.as_ref().map(log_id))?;
+        let raft = raft_if_eligible(&group, vote.last_log_id.as_ref().map(log_id))?;
         let response = raft.vote(vote).await.map_err(stopped)?;
-        Ok(Response::new(answer(codec::encode_vote_response(&response))))
+        Ok(Response::new(response_frame(codec::encode_vote_response(&response))))
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let frame = request.into_inner();
         let group = self.group_of(&frame)?;
         let vote = codec::decode_vote_request(frame.data).map_err(malformed)?;
-        let raft = voter(&group, vote.last_log_id.as_ref().map(log_id))?;
+        let raft = raft_if_eligible(&group, vote.last_log_id.as_ref().map(log_id))?;
         let response = raft.pre_vote(vote).await.map_err(stopped)?;
-        Ok(Response::new(answer(codec::encode_vote_response(&response))))
+        Ok(Response::new(response_frame(codec::encode_vote_response(&response))))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let frame = request.into_inner();
         let group = self.group_of(&frame)?;
         let transfer = codec::decode_transfer(frame.data).map_err(malformed)?;
-        // It is to stand with what it has itself.
-        let raft = voter(&group, group.replica().storage().last())?;
+        // This replica would be the candidate, so check its own log.
+        let raft = raft_if_eligible(&group, group.replica().storage().last())?;
         let response = raft.handle_transfer_leader(transfer).await.map_err(stopped)?;
-        Ok(Response::new(answer(codec::encode_transfer_response(&response))))
+        Ok(Response::new(response_frame(codec::encode_transfer_response(&response))))
     }
 
     async fn send_snapshot(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let frame = request.into_inner();
         let group = self.group_of(&frame)?;
         let to = frame.link.and_then(|link| link.source).map(|source| voter_of(&source));
-        let to = to.ok_or_else(|| wrong_link(WrongLink::Missing))?;
+        let to = to.ok_or_else(|| wrong_link(LinkError::Missing))?;
         let address = group.members().addresses.get(&to).cloned();
-        let address = address.ok_or_else(|| Status::failed_precondition(format!("{to} is no member")))?;
+        let address = address.ok_or_else(|| Status::failed_precondition(format!("{to} is not a member")))?;
         send_current_snapshot(self.groups.peers(), group.replica(), to, &address).await.map_err(stopped)?;
-        Ok(Response::new(answer(Bytes::new())))
+        Ok(Response::new(response_frame(Bytes::new())))
     }
 
     async fn find_entry(
@@ -177,67 +181,57 @@ impl raft_server::Raft for RaftService {
         let mut frames = request.into_inner();
         let first = frames.message().await?.and_then(|frame| frame.frame);
         let Some(snapshot_frame::Frame::Header(header)) = first else {
-            return Err(Status::invalid_argument("a snapshot begins with a header"));
+            return Err(Status::invalid_argument("a snapshot must begin with a header"));
         };
         self.groups.peers().check(header.link.as_ref()).map_err(wrong_link)?;
         let id = GroupId::new(header.group);
         let receiver = if let Some(group) = self.groups.get(id) {
-            Receiver::Running { raft: group.raft().clone(), replica: Arc::clone(group.replica()) }
-        } else if is_waiting(&self.groups, id).await {
-            Receiver::Damaged { groups: Arc::clone(&self.groups), storage: self.groups.storage().group(id) }
+            InstallTarget::Running { raft: group.raft().clone(), replica: Arc::clone(group.replica()) }
+        } else if is_blocked_by_damage(&self.groups, id).await {
+            InstallTarget::Damaged {
+                groups: Arc::clone(&self.groups),
+                storage: self.groups.storage().group(id),
+            }
         } else {
             return Err(no_group(header.group));
         };
         let (replies, queue) = mpsc::channel(1);
         let idle = self.groups.peers().options().transfer_idle_timeout;
         tokio::spawn(receive_snapshot(receiver, header, frames, replies, idle));
-        let queue =
-            stream::unfold(queue, |mut queue| async move { queue.recv().await.map(|reply| (reply, queue)) });
-        Ok(Response::new(queue.boxed()))
+        Ok(Response::new(ReceiverStream::new(queue).boxed()))
     }
 }
 
-/// The append requests in `first` and `frames`, until one of them is not for this node or not understood: then the
-/// stream ends, and the leader opens another.
-fn requests(
+/// Decodes the append requests in `first` and `frames`. The stream ends at the first frame that is misaddressed or
+/// malformed, and the leader then opens a new one.
+fn append_requests(
     service: RaftService,
     group: Group,
     first: Frame,
     frames: Streaming<Frame>,
 ) -> impl Stream<Item = codec::AppendRequest> + Send + 'static {
     let id = first.group;
-    let open = Open(group);
-    stream::once(future::ready(Ok(first))).chain(frames).map_while_ok(move |frame: Frame| {
+    let guard = StreamCloseGuard(group);
+    let frames = stream::once(future::ready(Ok(first))).chain(frames);
+    tokio_stream::StreamExt::map_while(frames, move |frame| {
+        let frame = frame.ok()?;
         if frame.group != id || service.groups.peers().check(frame.link.as_ref()).is_err() {
             return None;
         }
         codec::decode_append(frame.data)
-            .inspect(|append| open.0.hear(append.vote.leader_id.term, append.vote.leader_id.voted_for))
-            .inspect_err(|error| tracing::warn!(group = id, %error, "append not understood"))
+            .inspect(|append| {
+                guard.0.record_leader_contact(append.vote.leader_id.term, append.vote.leader_id.voted_for)
+            })
+            .inspect_err(|error| tracing::warn!(group = id, %error, "cannot decode an append request"))
             .ok()
     })
 }
 
-/// A stream of requests to a group, which hears of its end.
-struct Open(Group);
+/// Notifies the group's election timer when an append stream closes.
+struct StreamCloseGuard(Group);
 
-impl Drop for Open {
+impl Drop for StreamCloseGuard {
     fn drop(&mut self) {
-        self.0.signs().broke();
+        self.0.leader_liveness().record_stream_closed();
     }
 }
-
-/// Ends a stream at the first error or refusal.
-trait MapWhileOk: Stream<Item = Result<Frame, Status>> + Sized {
-    fn map_while_ok<T>(self, mut map: impl FnMut(Frame) -> Option<T> + Send) -> impl Stream<Item = T> + Send
-    where
-        Self: Send,
-        T: Send,
-    {
-        self.map(move |frame| frame.ok().and_then(&mut map))
-            .take_while(|item| future::ready(item.is_some()))
-            .filter_map(future::ready)
-    }
-}
-
-impl<S: Stream<Item = Result<Frame, Status>>> MapWhileOk for S {}

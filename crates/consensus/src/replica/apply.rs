@@ -1,32 +1,32 @@
-//! Applying committed entries, in order.
+//! Applies committed entries to the state machine in log order, and installs snapshots.
 
 use super::checkpoint::snapshot_delay;
 use super::{Image, Replica, State};
 use crate::codec;
 use crate::effects::GroupEvent;
 use crate::type_config::{Entry, Payload, Replies, SnapshotMeta, StoredMembership, log_id};
-use quorate_machine::{Applied, DeathReason, Effect, Ended, History, Machine, Outcome, entry};
-use quorate_types::probe::{self, Fact};
+use quorate_machine::{Applied, DeathReason, Effect, FinishedRun, History, Outcome, entry};
+use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
-/// What a record costs in the log beside its bytes, about.
+/// Approximate bytes that the log adds to each entry.
 const RECORD_OVERHEAD: u64 = 48;
-/// Upkeep looks again whenever so much was applied: fine enough for the smallest sensible limit.
+/// The maintenance task is woken after this many applied bytes. Small enough for any sensible limit on bytes.
 const WAKE_BYTES: u64 = 256 << 10;
-/// …and whenever so many more rows have changed.
+/// The maintenance task is also woken after this many changed rows.
 const WAKE_ROWS: usize = 256;
 
 impl Replica {
     /// Applies one committed entry and returns its replies.
     ///
     /// # Errors
-    /// When a committed entry is not understood, or a panic has left the state half-changed: the node must stop, it would diverge
-    /// from the others.
-    pub(crate) fn apply(&self, raft_entry: Entry) -> io::Result<Applying> {
+    /// If the entry cannot be decoded, or a panic has left the state half-changed. The node must stop, because it would
+    /// diverge from the other replicas.
+    pub(crate) fn apply(&self, raft_entry: Entry) -> io::Result<AppliedEntry> {
         let at = log_id(&raft_entry.log_id);
         let mut bytes = RECORD_OVERHEAD;
         let batch = match &raft_entry.payload {
@@ -38,10 +38,13 @@ impl Replica {
             }
             Payload::Blank | Payload::Membership(_) => None,
         };
-        let mut state = self.whole().map_err(io::Error::other)?;
-        let Applied { replies, mut effects, ended } = match (raft_entry.payload, batch) {
+        let mut state = self.lock_unpoisoned().map_err(io::Error::other)?;
+        let Applied { replies, mut effects, finished } = match (raft_entry.payload, batch) {
             (_, Some(batch)) => {
-                if probe::planted("apply twice") && self.me.node.get() == 2 && at.index.is_multiple_of(16) {
+                if simulation::bug_enabled("apply an entry twice")
+                    && self.me.node.get() == 2
+                    && at.index.is_multiple_of(16)
+                {
                     state.machine.apply(at, &batch);
                 }
                 state.machine.apply(at, &batch)
@@ -58,17 +61,17 @@ impl Replica {
         };
         effects.retain(|effect| match effect {
             Effect::DropBlock { index } => {
-                state.dropped.push(*index);
+                state.pending_drops.push(*index);
                 false
             }
             Effect::Deliver(_) | Effect::CloseConsumer { .. } | Effect::PlacementChanged => true,
         });
         let (voter, group, hash) = (self.me, self.group, state.machine.hash());
-        probe::tell(|| Fact::Applied { voter, group, id: at, state: hash });
-        tell_leases(group, &effects);
-        tell_ended(group, &ended);
-        let wake = state.count(bytes);
-        let waits = self.waits(&state);
+        simulation::record(|| Fact::Applied { voter, group, id: at, state: hash });
+        report_leases(group, &effects);
+        report_evictions(group, &finished);
+        let wake = state.count_applied(bytes);
+        let hints = self.leader_hints(&state);
         let replaying = state.replay_until.is_some();
         let caught_up = state.replay_until.is_some_and(|until| at.index >= until);
         if caught_up {
@@ -77,39 +80,43 @@ impl Replica {
         if replaying {
             state.history = History::new(state.machine.now());
         } else {
-            state.history.note(&ended);
+            state.history.record(&finished);
         }
         drop(state);
         self.applied.send_replace(at.index);
-        self.tell_leader(waits);
+        self.publish_hints(hints);
         if wake {
-            self.wake.notify_one();
+            self.maintenance_wakeup.notify_one();
         }
         if replaying {
             effects.clear();
         }
-        Ok(Applying { at, replies: Replies(replies), effects, caught_up })
+        Ok(AppliedEntry { at, replies: Replies(replies), effects, caught_up })
     }
 
-    /// Nobody is woken where nothing changes: by far most entries.
-    fn tell_leader(&self, Waits { has_scan, compactable, scattered, unhurried }: Waits) {
-        self.scans.send_if_modified(|had| std::mem::replace(had, has_scan) != has_scan);
-        self.compactable.send_if_modified(|had| std::mem::replace(had, compactable) != compactable);
-        self.scattered.send_if_modified(|had| std::mem::replace(had, scattered) != scattered);
-        self.unhurried.store(unhurried, Ordering::Relaxed);
+    /// Publishes the hints. Wakes the leader's background tasks only if a value changed, which is rare.
+    fn publish_hints(
+        &self,
+        LeaderHints { has_scan, compactable_bytes, needs_merge, can_delay_commit }: LeaderHints,
+    ) {
+        self.scan_pending.send_if_modified(|previous| std::mem::replace(previous, has_scan) != has_scan);
+        self.compactable_bytes
+            .send_if_modified(|previous| std::mem::replace(previous, compactable_bytes) != compactable_bytes);
+        self.needs_merge.send_if_modified(|previous| std::mem::replace(previous, needs_merge) != needs_merge);
+        self.can_delay_commit.store(can_delay_commit, Ordering::Relaxed);
     }
 
-    fn waits(&self, state: &State) -> Waits {
-        Waits {
+    fn leader_hints(&self, state: &State) -> LeaderHints {
+        LeaderHints {
             has_scan: state.has_scan(),
-            compactable: state.compactable(),
-            scattered: self.bounds.is_scattered(&state.machine),
-            unhurried: state.is_unhurried(),
+            compactable_bytes: state.compactable_bytes(),
+            needs_merge: self.options.needs_merge(&state.machine),
+            can_delay_commit: state.can_delay_commit(),
         }
     }
 
-    /// Tells the node what follows from an entry.
-    pub(crate) fn tell(&self, at: LogId, effects: Vec<Effect>, caught_up: bool) {
+    /// Sends the effects of an applied entry to the node's effect sink.
+    pub(crate) fn emit_effects(&self, at: LogId, effects: Vec<Effect>, caught_up: bool) {
         if caught_up {
             self.effects.emit(GroupEvent::CaughtUp { group: self.group });
         }
@@ -118,35 +125,34 @@ impl Replica {
         }
     }
 
-    /// Replaces the state by a snapshot's. Durable when it returns.
+    /// Replaces the state with that of a snapshot. Durable on return.
     ///
     /// # Errors
-    /// When the rows are no machine's or storage fails.
+    /// If the state machine cannot be loaded from the rows, or the storage fails.
     pub(crate) async fn install(&self, meta: &SnapshotMeta, image: Arc<Image>) -> io::Result<()> {
         let Some(last) = meta.last_log_id.as_ref().map(log_id) else { return Ok(()) };
-        let rows = image.rows.iter().map(|row| (row.key.clone(), row.value.clone()));
-        let machine = Machine::load(self.group, rows).map_err(io::Error::other)?;
+        let machine = image.machine(self.group).map_err(io::Error::other)?;
         let live = machine.live_blocks();
-        let _one = self.writing.lock().await;
+        let _write_guard = self.write_lock.lock().await;
         let rows = image.rows.clone();
         let encoded = codec::encode_snapshot_meta(meta);
         self.storage.install(encoded, last, rows, live).await.map_err(io::Error::other)?;
         let mut state = self.lock();
         let replaying = state.replay_until.is_some();
-        probe::sometimes("snapshot installed");
+        simulation::reached("snapshot installed");
         let (voter, group, hash) = (self.me, self.group, machine.hash());
-        probe::tell(|| Fact::Installed { voter, group, last, state: hash });
+        simulation::record(|| Fact::Installed { voter, group, last, state: hash });
         let mut next = State::new(machine, meta.last_membership.clone());
         next.snapshot_index = Some(last.index);
         next.snapshot_delay = snapshot_delay(self.me.node);
-        next.receiving = state.receiving;
+        next.drop_guards = state.drop_guards;
         next.running = state.running;
-        next.stored = (!state.running).then(|| (meta.clone(), image));
+        next.stored_snapshot = (!state.running).then(|| (meta.clone(), image));
         *state = next;
-        let waits = self.waits(&state);
+        let hints = self.leader_hints(&state);
         drop(state);
         self.applied.send_replace(last.index);
-        self.tell_leader(waits);
+        self.publish_hints(hints);
         self.effects.emit(GroupEvent::Installed { group: self.group, at: last });
         if replaying {
             self.effects.emit(GroupEvent::CaughtUp { group: self.group });
@@ -155,20 +161,20 @@ impl Replica {
     }
 }
 
-/// What a leader has to do beside what others ask, and whether it may take its time to tell of commits.
-struct Waits {
+/// Values derived from the state for the leader: pending background work, and whether commit notifications can wait.
+struct LeaderHints {
     has_scan: bool,
-    compactable: u64,
-    scattered: bool,
-    unhurried: bool,
+    compactable_bytes: u64,
+    needs_merge: bool,
+    can_delay_commit: bool,
 }
 
-/// Every replica computes the same leases; whoever is first tells them.
-fn tell_leases(group: GroupId, effects: &[Effect]) {
+/// Reports new leases to the simulator. All replicas report the same leases, and the first report counts.
+fn report_leases(group: GroupId, effects: &[Effect]) {
     for effect in effects {
         let Effect::Deliver(deliver) = effect else { continue };
         for run in &deliver.runs {
-            probe::tell(|| Fact::Leased {
+            simulation::record(|| Fact::Leased {
                 group,
                 consumer: deliver.consumer,
                 position: run.position,
@@ -180,21 +186,21 @@ fn tell_leases(group: GroupId, effects: &[Effect]) {
     }
 }
 
-fn tell_ended(group: GroupId, ended: &[Ended]) {
-    for Ended { subscription, topic, offset, count, outcome, .. } in ended.iter().copied() {
+fn report_evictions(group: GroupId, ended: &[FinishedRun]) {
+    for FinishedRun { subscription, topic, offset, count, outcome, .. } in ended.iter().copied() {
         let (Outcome::Dropped { reason } | Outcome::DeadLettered { reason, .. }) = outcome else { continue };
         if reason == DeathReason::BacklogFull {
-            probe::tell(|| Fact::GaveWay { group, subscription, topic, offset, count });
+            simulation::record(|| Fact::Evicted { group, subscription, topic, offset, count });
         }
     }
 }
 
 impl State {
-    /// Counts an applied entry; whether upkeep should look.
-    fn count(&mut self, bytes: u64) -> bool {
-        let first = self.dirty.is_none();
+    /// Accounts for an applied entry of `bytes`. Returns whether to wake the maintenance task.
+    fn count_applied(&mut self, bytes: u64) -> bool {
+        let first = self.dirty_since.is_none();
         if first {
-            self.dirty = Some(Instant::now());
+            self.dirty_since = Some(Instant::now());
         }
         let before = self.bytes_since_snapshot / WAKE_BYTES;
         self.bytes_since_checkpoint += bytes;
@@ -207,13 +213,13 @@ impl State {
     }
 }
 
-/// An applied entry whose replies and effects are still to be handed on.
-pub(crate) struct Applying {
-    /// Its place.
+/// The result of applying an entry. The caller sends the replies and then emits the effects.
+pub(crate) struct AppliedEntry {
+    /// The entry's log id.
     pub(crate) at: LogId,
-    /// One per operation.
+    /// One reply per operation.
     pub(crate) replies: Replies,
-    /// For the node; empty while replaying.
+    /// The effects for the node; empty during the replay after a start.
     pub(crate) effects: Vec<Effect>,
     /// The replay ended with this entry.
     pub(crate) caught_up: bool,

@@ -1,4 +1,7 @@
-//! Writing the state to the store, and deciding when.
+//! Writes checkpoints, and decides when checkpoints and snapshots are due.
+//!
+//! A checkpoint writes the rows that changed since the previous one to the row store, and releases the blocks that the
+//! state machine has dropped.
 
 use super::{Image, Replica, State};
 use crate::codec;
@@ -9,24 +12,24 @@ use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-/// Confirms wait while changed rows are gathered and written, on all nodes at much the same time. So few of them are written at once,
-/// unless that would go on all the time: a checkpoint of so many rows is due when as much time has passed as the last one took, so many
-/// times.
-const STEP_ROWS: usize = 512;
-const STEP_PAUSES: u32 = 20;
+/// A checkpoint is due early once this many rows have changed. Small checkpoints are better for latency: confirms wait
+/// while the rows are collected and written, on all nodes at about the same time.
+const EARLY_CHECKPOINT_ROWS: usize = 512;
+/// An early checkpoint waits for this multiple of the previous one's duration, so that they do not run constantly.
+const EARLY_CHECKPOINT_PAUSE_FACTOR: u32 = 20;
 
-/// All replicas of a group count the same log, so their snapshots would be due at the same time for ever. The first one of each is
-/// therefore delayed by a part of the time between two, by the number of its node.
+/// All replicas of a group apply the same log, so they would always write their snapshots at the same time. To stagger
+/// them, each node delays its first snapshot by 0, 1 or 2 thirds of the snapshot interval.
 const SNAPSHOT_PHASES: u64 = 3;
 
-/// The delay of a node's first snapshot, in parts of the time between two.
+/// Returns the delay of a node's first snapshot, in thirds of the snapshot interval.
 pub(super) fn snapshot_delay(node: NodeId) -> u64 {
     node.get() % SNAPSHOT_PHASES
 }
 
 impl Replica {
     /// Writes what changed since the last checkpoint: rows, membership and dropped blocks, atomically and durably.
-    /// Nothing when nothing changed.
+    /// Does nothing if nothing changed.
     ///
     /// # Errors
     /// When storage fails, or a panic has left the state half-changed: the node must stop.
@@ -39,28 +42,31 @@ impl Replica {
     /// Cancel-safe: a task holds the lock until the changes are durable. Otherwise the next caller could read the store without
     /// them, or overtake them with a newer checkpoint, and they would be lost.
     pub(super) async fn write_changes(&self) -> Result<OwnedMutexGuard<()>, StorageError> {
-        let writing = Arc::clone(&self.writing).lock_owned().await;
-        let begun = Instant::now();
-        let Some(checkpoint) = self.whole()?.take_checkpoint(begun) else { return Ok(writing) };
+        let write_guard = Arc::clone(&self.write_lock).lock_owned().await;
+        let started = Instant::now();
+        let Some(checkpoint) = self.lock_unpoisoned()?.take_checkpoint(started) else {
+            return Ok(write_guard);
+        };
         let storage = self.storage.clone();
-        let write = tokio::spawn(async move { storage.checkpoint(checkpoint).await.map(|()| writing) });
-        let writing = write.await.unwrap_or(Err(StorageError::Closed))?;
-        self.lock().checkpoint_took = begun.elapsed();
-        Ok(writing)
+        let write = tokio::spawn(async move { storage.checkpoint(checkpoint).await.map(|()| write_guard) });
+        let write_guard = write.await.unwrap_or(Err(StorageError::Closed))?;
+        self.lock().checkpoint_duration = started.elapsed();
+        Ok(write_guard)
     }
 
-    /// When the next checkpoint is due by time; `None` while nothing changed.
+    /// Returns when the checkpoint interval expires, or `None` if nothing has changed.
     pub(crate) fn checkpoint_deadline(&self, options: &ConsensusOptions) -> Option<Instant> {
-        self.lock().dirty.map(|since| since + options.checkpoint_interval)
+        self.lock().dirty_since.map(|since| since + options.checkpoint_interval)
     }
 
     /// Whether a checkpoint is due, by time, bytes or rows.
     pub(crate) fn checkpoint_due(&self, options: &ConsensusOptions) -> bool {
         let state = self.lock();
-        let Some(since) = state.dirty else { return false };
+        let Some(since) = state.dirty_since else { return false };
         let (age, rows) = (since.elapsed(), state.machine.changed_rows());
         age >= options.checkpoint_interval
-            || (rows >= STEP_ROWS && age >= state.checkpoint_took * STEP_PAUSES)
+            || (rows >= EARLY_CHECKPOINT_ROWS
+                && age >= state.checkpoint_duration * EARLY_CHECKPOINT_PAUSE_FACTOR)
             || state.bytes_since_checkpoint >= options.checkpoint_bytes
             || rows >= options.checkpoint_rows
     }
@@ -75,26 +81,27 @@ impl Replica {
             || entries >= delayed(options.snapshot_entries)
     }
 
-    /// Until the returned guard is dropped no block is given up: a leader was told that they are here.
-    pub(crate) fn hold_drops(self: &Arc<Self>) -> HeldDrops {
-        self.lock().receiving += 1;
-        HeldDrops { replica: Arc::clone(self) }
+    /// Prevents checkpoints from releasing any block until the returned guard is dropped. Used while a snapshot is
+    /// received, because its sender skips the blocks that this replica has, and while an image is read.
+    pub(crate) fn prevent_block_drops(self: &Arc<Self>) -> BlockDropGuard {
+        self.lock().drop_guards += 1;
+        BlockDropGuard { replica: Arc::clone(self) }
     }
 }
 
 impl State {
     fn take_checkpoint(&mut self, now: Instant) -> Option<Checkpoint> {
-        self.forget_old_transfer(now);
-        let pins: Vec<Arc<Image>> = self.pins.iter().filter_map(std::sync::Weak::upgrade).collect();
-        let receiving = self.receiving > 0;
-        let needed = |index: &u64| receiving || pins.iter().any(|pin| pin.pins(*index, now));
-        let (kept, dropped): (Vec<u64>, Vec<u64>) = self.dropped.drain(..).partition(needed);
-        self.dropped = kept;
-        if self.dirty.is_none() && dropped.is_empty() {
+        self.expire_transfer_image(now);
+        let pins: Vec<Arc<Image>> = self.pinned_images.iter().filter_map(std::sync::Weak::upgrade).collect();
+        let receiving = self.drop_guards > 0;
+        let needed = |index: &u64| receiving || pins.iter().any(|pin| pin.pins_block(*index, now));
+        let (kept, dropped): (Vec<u64>, Vec<u64>) = self.pending_drops.drain(..).partition(needed);
+        self.pending_drops = kept;
+        if self.dirty_since.is_none() && dropped.is_empty() {
             return None;
         }
         let applied = self.machine.applied()?;
-        self.dirty = None;
+        self.dirty_since = None;
         self.bytes_since_checkpoint = 0;
         self.rows_seen = 0;
         let meta = codec::encode_snapshot_meta(&self.meta());
@@ -102,13 +109,13 @@ impl State {
     }
 }
 
-/// While it lives, the replica drops no block.
-pub(crate) struct HeldDrops {
+/// Prevents the replica from releasing blocks while it is alive.
+pub(crate) struct BlockDropGuard {
     replica: Arc<Replica>,
 }
 
-impl Drop for HeldDrops {
+impl Drop for BlockDropGuard {
     fn drop(&mut self) {
-        self.replica.lock().receiving -= 1;
+        self.replica.lock().drop_guards -= 1;
     }
 }

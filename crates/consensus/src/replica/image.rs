@@ -1,108 +1,115 @@
-//! The state of a replica as of one entry, for snapshot files, followers and copies.
+//! Images: the complete state of a replica as of one entry, for snapshot files, transfers to followers and backups.
 //!
-//! It is read out of the row store, right after a checkpoint. Encoding it from memory would stop the replica for longer and longer as the
-//! state grows; so it is stopped only while the rows are gathered that changed since the checkpoint before.
+//! An image is read from the row store right after a checkpoint. Encoding it from memory would block the replica for a
+//! time that grows with the state. This way the replica is blocked only while the checkpoint collects the changed rows.
 
 use super::{Replica, State};
 use crate::codec;
 use crate::type_config::{SnapshotMeta, log_id};
 use quorate_machine::{LoadError, Machine, entry_of_block};
 use quorate_storage::{Recovered, Row};
-use quorate_types::{GroupId, LogId, probe};
+use quorate_types::{GroupId, LogId, simulation};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Attempts to send a snapshot within this time share one image: reading one costs a look at all rows, and a follower that just came back
-/// may need several attempts.
-const REUSE: Duration = Duration::from_secs(30);
+/// Snapshot transfers that start within this time share one image. Reading an image scans all rows, and a follower that
+/// has just restarted may need several attempts.
+const IMAGE_REUSE_WINDOW: Duration = Duration::from_secs(30);
 
-/// How long blocks are kept for a copy that is being taken, at most: a stream that nobody reads must not fill the disk for ever.
-const COPY_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Maximum time for which blocks are retained for a backup, so that a stalled backup cannot fill the disk.
+const BACKUP_RETENTION_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Rows that are looked at without letting other tasks run.
-const ROWS_AT_A_TIME: usize = 1_000;
+/// Number of rows scanned between two yields to the scheduler.
+const YIELD_ROWS: usize = 1_000;
 
-/// The state of a group as of one entry. The blocks that it refers to are kept as long as it lives, up to a day.
-pub struct Frozen {
+/// The state of a group as of one entry, for a backup. Its blocks are retained while it is alive, for up to a day.
+///
+/// The retention also ends if the replica installs a snapshot. A released block then reads as missing, and the backup
+/// must be restarted.
+pub struct FrozenState {
     group: GroupId,
     image: Arc<Image>,
 }
 
-impl Frozen {
-    /// The machine as it was.
+impl FrozenState {
+    /// Loads a state machine from the captured rows.
     ///
     /// # Errors
-    /// [`LoadError`] when its rows do not make one, which would be a bug.
+    /// [`LoadError`] if the rows are inconsistent, which would be a bug.
     pub fn machine(&self) -> Result<Machine, LoadError> {
-        let rows = self.image.rows.iter().map(|row| (row.key.clone(), row.value.clone()));
-        Machine::load(self.group, rows)
+        self.image.machine(self.group)
     }
 }
 
-/// Rows of the machine as of one entry, and the blocks that they refer to. What openraft calls the snapshot's data.
+/// The state machine's rows as of one entry, and the blocks that they reference. openraft's snapshot data.
 pub(crate) struct Image {
     pub(crate) rows: Vec<Row>,
     /// Indexes of the entries whose blocks the state needs, ascending.
     pub(crate) live: Vec<u64>,
-    /// Until then the blocks are kept although newer entries drop them; `None` for an image that is not sent.
-    until: Option<Instant>,
-    /// Since when other transfers may use it, too.
-    read: Option<Instant>,
+    /// Until this time the blocks are retained even if newer entries drop them. `None` if the image is not being sent.
+    pinned_until: Option<Instant>,
+    /// When the image was read; `None` if other transfers may not reuse it.
+    read_at: Option<Instant>,
 }
 
 impl Image {
-    /// What was read from a snapshot file: restored here, never sent.
+    /// Creates an image from the rows of a snapshot file. It is only restored locally, never sent.
     pub(crate) fn stored(rows: Vec<Row>) -> Self {
-        Self { rows, live: Vec::new(), until: None, read: None }
+        Self { rows, live: Vec::new(), pinned_until: None, read_at: None }
     }
 
-    /// What a leader sent.
+    /// Creates an image from a snapshot that the leader sent.
     pub(crate) fn received(rows: Vec<Row>, live: Vec<u64>) -> Self {
-        Self { rows, live, until: None, read: None }
+        Self { rows, live, pinned_until: None, read_at: None }
     }
 
-    /// When a transfer of it must be over.
+    /// Loads a state machine from the rows.
+    pub(super) fn machine(&self, group: GroupId) -> Result<Machine, LoadError> {
+        Machine::load(group, self.rows.iter().map(|row| (row.key.clone(), row.value.clone())))
+    }
+
+    /// Returns the time by which a transfer of this image must finish.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.until
+        self.pinned_until
     }
 
-    pub(super) fn pins(&self, index: u64, now: Instant) -> bool {
-        self.until.is_some_and(|until| now < until) && self.live.binary_search(&index).is_ok()
+    pub(super) fn pins_block(&self, index: u64, now: Instant) -> bool {
+        self.pinned_until.is_some_and(|until| now < until) && self.live.binary_search(&index).is_ok()
     }
 
     fn is_fresh(&self, now: Instant) -> bool {
-        self.read.is_some_and(|read| now.saturating_duration_since(read) < REUSE)
+        self.read_at.is_some_and(|read| now.saturating_duration_since(read) < IMAGE_REUSE_WINDOW)
     }
 }
 
-/// While it lives, the log after an entry is kept.
-pub(crate) struct KeptLog {
+/// Retains the log entries after index `last` while it is alive.
+pub(crate) struct LogRetentionGuard {
     last: u64,
-    let_go: Arc<Notify>,
+    log_released: Arc<Notify>,
 }
 
-impl Drop for KeptLog {
+impl Drop for LogRetentionGuard {
     fn drop(&mut self) {
-        self.let_go.notify_one();
+        self.log_released.notify_one();
     }
 }
 
 impl Replica {
-    /// A snapshot file is about to be written: the next one is due when as much has happened again.
+    /// Resets the counters that make a snapshot due. Called before a snapshot file is written.
     pub(crate) fn begin_snapshot(&self) {
         let mut state = self.lock();
-        // The log may soon be purged up to here: an older image would leave a gap to it.
-        state.transfer = None;
+        // The log may soon be purged up to this entry, which would leave a gap after an older image.
+        state.transfer_image = None;
         state.bytes_since_snapshot = 0;
         state.snapshot_index = state.machine.applied().map(|id| id.index);
         state.snapshot_delay = 0;
-        probe::sometimes("snapshot built");
+        simulation::reached("snapshot built");
     }
 
-    /// Reads the state, as of the newest entry when this is called or a later one. Does not stop entries from being applied. Cancel-safe.
+    /// Reads all rows as of the last applied entry or a later one. Entries can be applied during the read. Cancel-safe.
     ///
     /// # Errors
     /// When storage fails, or a panic has left the state half-changed: the node must stop.
@@ -112,53 +119,55 @@ impl Replica {
             self.storage.recovered().await.map_err(io::Error::other)?;
         drop(writing);
         let Some(meta) = meta.filter(|_| applied.is_some()) else {
-            // No entry was applied when the checkpoint was due: there are few rows.
+            // No entry had been applied at the time of the checkpoint, so the state is small.
             let state = self.lock();
             return Ok((state.meta(), state.rows()));
         };
-        leave_out_a_row(&mut rows);
+        plant_missing_row_bug(&mut rows);
         Ok((codec::decode_snapshot_meta(meta.into()).map_err(io::Error::other)?, rows))
     }
 
-    /// The same, with the blocks to which the rows refer: these are kept until then, or until the image is dropped.
+    /// Reads all rows, and retains the blocks that they reference until `until` or until the image is dropped.
     async fn read_image(
         self: &Arc<Self>,
         until: Instant,
-        read: Option<Instant>,
+        read_at: Option<Instant>,
     ) -> io::Result<(SnapshotMeta, Arc<Image>)> {
-        // Entries that are applied meanwhile may drop blocks to which the rows still refer.
-        let held = self.hold_drops();
+        // Entries applied during the read may drop blocks that the rows still reference.
+        let held = self.prevent_block_drops();
         let (meta, rows) = self.read_state().await?;
         let mut live = Vec::new();
-        for rows in rows.chunks(ROWS_AT_A_TIME) {
+        for rows in rows.chunks(YIELD_ROWS) {
             live.extend(rows.iter().filter_map(|row| entry_of_block(&row.key, &row.value)));
             tokio::task::yield_now().await;
         }
         live.sort_unstable();
         live.dedup();
-        let image = Arc::new(Image { rows, live, until: Some(until), read });
+        let image = Arc::new(Image { rows, live, pinned_until: Some(until), read_at });
         let mut state = self.lock();
-        state.pins.retain(|pin| pin.strong_count() > 0);
-        state.pins.push(Arc::downgrade(&image));
+        state.pinned_images.retain(|pin| pin.strong_count() > 0);
+        state.pinned_images.push(Arc::downgrade(&image));
         drop(state);
         drop(held);
         Ok((meta, image))
     }
 
-    /// What openraft restores from when it starts, or may send to a follower. In the second case it is empty, because openraft applies
-    /// nothing while it waits for this: [`Self::image_to_send`] has the rows, when they are sent.
+    /// Returns the snapshot for openraft. During startup this is the stored snapshot, from which openraft restores.
+    ///
+    /// Afterwards openraft asks only in order to send a snapshot to a follower, and applies no entries while it waits.
+    /// The returned image is then empty, and the sender reads the rows later with [`Self::image_to_send`].
     pub(crate) fn current_snapshot(&self) -> Option<(SnapshotMeta, Arc<Image>)> {
         let state = self.lock();
         if !state.running {
-            return state.stored.clone();
+            return state.stored_snapshot.clone();
         }
         state.machine.applied()?;
-        let current = state.transfer.as_ref().filter(|(_, image)| image.is_fresh(Instant::now()));
+        let current = state.transfer_image.as_ref().filter(|(_, image)| image.is_fresh(Instant::now()));
         let meta = current.map_or_else(|| state.meta(), |(meta, _)| meta.clone());
         Some((meta, Arc::new(Image::stored(Vec::new()))))
     }
 
-    /// The state for a follower, as of entry `at_least` or a later one.
+    /// Returns an image for a follower, as of entry `at_least` or a later one. Reuses a recent image if possible.
     ///
     /// # Errors
     /// As [`Self::read_state`].
@@ -170,70 +179,70 @@ impl Replica {
         let fits = |(meta, image): &&(SnapshotMeta, Arc<Image>)| {
             image.is_fresh(now) && meta.last_log_id.as_ref().map(log_id) >= at_least
         };
-        if let Some(current) = self.lock().transfer.as_ref().filter(fits) {
+        if let Some(current) = self.lock().transfer_image.as_ref().filter(fits) {
             return Ok(current.clone());
         }
-        let current = self.read_image(now + self.bounds.transfer_timeout, Some(now)).await?;
-        self.lock().transfer = Some(current.clone());
+        let current = self.read_image(now + self.options.transfer_timeout, Some(now)).await?;
+        self.lock().transfer_image = Some(current.clone());
         Ok(current)
     }
 
-    /// Reads the state for a copy.
+    /// Captures the state for a backup.
     ///
     /// # Errors
     /// As [`Self::read_state`].
-    pub(crate) async fn freeze_for_copy(self: &Arc<Self>) -> io::Result<Frozen> {
-        let (_, image) = self.read_image(Instant::now() + COPY_MAX, None).await?;
-        Ok(Frozen { group: self.group, image })
+    pub(crate) async fn freeze_for_backup(self: &Arc<Self>) -> io::Result<FrozenState> {
+        let (_, image) = self.read_image(Instant::now() + BACKUP_RETENTION_MAX, None).await?;
+        Ok(FrozenState { group: self.group, image })
     }
 
-    /// A follower takes a snapshot up to this entry: as long as what is returned lives, the log after it is kept.
-    pub(crate) fn keep_log_after(&self, last: u64) -> Arc<KeptLog> {
-        let kept = Arc::new(KeptLog { last, let_go: Arc::clone(&self.let_go) });
-        self.lock().sending.push(Arc::downgrade(&kept));
-        kept
+    /// Retains the log after index `last` for a follower that is receiving a snapshot, until the guard is dropped.
+    pub(crate) fn retain_log_after(&self, last: u64) -> Arc<LogRetentionGuard> {
+        let guard = Arc::new(LogRetentionGuard { last, log_released: Arc::clone(&self.log_released) });
+        self.lock().log_guards.push(Arc::downgrade(&guard));
+        guard
     }
 
-    /// The entries after which the log is kept for followers that take a snapshot.
-    pub(crate) fn log_kept_after(&self) -> Vec<u64> {
+    /// Returns the indexes after which the log is retained for snapshot transfers.
+    pub(crate) fn log_retention_points(&self) -> Vec<u64> {
         let mut state = self.lock();
-        state.sending.retain(|kept| kept.strong_count() > 0);
-        state.sending.iter().filter_map(Weak::upgrade).map(|kept| kept.last).collect()
+        state.log_guards.retain(|guard| guard.strong_count() > 0);
+        state.log_guards.iter().filter_map(Weak::upgrade).map(|guard| guard.last).collect()
     }
 
-    /// Whether openraft has started. Before that it restores from what snapshot files hold.
+    /// Returns whether openraft has finished starting.
     pub(crate) fn is_running(&self) -> bool {
         self.lock().running
     }
 
-    /// A snapshot file is durable.
+    /// Records that a snapshot file is durable.
     pub(crate) fn snapshot_written(&self, meta: &SnapshotMeta, image: &Arc<Image>) {
         let mut state = self.lock();
         if !state.running {
-            state.stored = Some((meta.clone(), Arc::clone(image)));
+            state.stored_snapshot = Some((meta.clone(), Arc::clone(image)));
         }
     }
 }
 
-fn leave_out_a_row(rows: &mut Vec<Row>) {
-    if probe::planted("a snapshot leaves out a row") {
+fn plant_missing_row_bug(rows: &mut Vec<Row>) {
+    if simulation::bug_enabled("a snapshot leaves out a row") {
         rows.pop();
     }
 }
 
 impl State {
-    /// All rows. The replica is stopped meanwhile: only for a state that is small, or that nobody waits for.
+    /// Encodes all rows from memory. This blocks the replica, so use it only for a small state or during startup.
     pub(super) fn rows(&self) -> Vec<Row> {
         let mut rows = self.machine.image().into_iter().map(|(key, value)| Row { key, value }).collect();
-        leave_out_a_row(&mut rows);
+        plant_missing_row_bug(&mut rows);
         rows
     }
 
-    /// Lets go of an image that no new transfer would use.
-    pub(super) fn forget_old_transfer(&mut self, now: Instant) {
-        if self.transfer.as_ref().is_some_and(|(_, image)| !image.is_fresh(now)) {
-            self.transfer = None;
+    /// Drops the cached image if it is too old for new transfers.
+    pub(super) fn expire_transfer_image(&mut self, now: Instant) {
+        if self.transfer_image.as_ref().is_some_and(|(_, image)| !image.is_fresh(now)) {
+            self.transfer_image = None;
         }
-        self.pins.retain(|pin| pin.strong_count() > 0);
+        self.pinned_images.retain(|pin| pin.strong_count() > 0);
     }
 }

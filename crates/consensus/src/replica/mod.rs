@@ -1,7 +1,12 @@
-//! One group's replica on this node: the machine, and what must be known to keep its state on disk.
+//! This node's replica of one Raft group: the state machine, and the bookkeeping that persists it.
 //!
-//! The adapters that openraft drives ([`crate::log_store`], [`crate::state_machine`]), the group's upkeep
-//! ([`crate::maintenance`]) and the handle for the rest of the node ([`crate::Group`]) share it.
+//! The state is persisted in two ways. A *checkpoint* writes the changed rows to the row store, so that a restart
+//! replays little of the log. A *snapshot* contains all rows; it allows the log to be purged and followers to be
+//! rebuilt. A *block* holds the message payloads of one log entry. It is *live*, and retained even after a purge, until
+//! the state machine drops it.
+//!
+//! A replica is shared by the openraft adapters ([`crate::log_store`], [`crate::state_machine`]), the maintenance task
+//! ([`crate::maintenance`]) and the public handle ([`crate::Group`]).
 
 mod apply;
 mod checkpoint;
@@ -9,17 +14,17 @@ mod image;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use checkpoint::HeldDrops;
-pub use image::Frozen;
-pub(crate) use image::{Image, KeptLog};
+pub(crate) use checkpoint::BlockDropGuard;
+pub use image::FrozenState;
+pub(crate) use image::{Image, LogRetentionGuard};
 
 use crate::codec;
 use crate::effects::{EffectSink, GroupEvent};
 use crate::error::StartError;
 use crate::type_config::{SnapshotMeta, StoredMembership, raft_log_id};
 use quorate_machine::{History, Machine, Shard};
-use quorate_storage::{GroupStorage, StorageError};
-use quorate_types::probe::{self, Fact};
+use quorate_storage::{GroupStorage, Row, StorageError};
+use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Voter};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,137 +33,132 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// The replica. Shared by all tasks of its group.
+/// The state of one replica, shared by all tasks of its group.
 pub(crate) struct Replica {
     me: Voter,
     group: GroupId,
     storage: GroupStorage,
     effects: Arc<dyn EffectSink>,
-    bounds: Bounds,
+    options: ReplicaOptions,
     state: Mutex<State>,
-    /// One checkpoint or install at a time: each takes from the state and writes what it took.
-    writing: Arc<tokio::sync::Mutex<()>>,
+    /// Serializes checkpoints and snapshot installs, so that they reach the disk in order.
+    write_lock: Arc<tokio::sync::Mutex<()>>,
     applied: watch::Sender<u64>,
-    /// Index of the last entry that this replica appended as the leader or took from one; 0 before the first since it runs.
+    /// Index of the last entry appended since this replica started, or 0.
     appended: watch::Sender<u64>,
-    /// Whether nobody on any node waits for what is committed here.
-    unhurried: AtomicBool,
-    /// Whether the machine waits for a leader to look into blocks.
-    scans: watch::Sender<bool>,
-    compactable: watch::Sender<u64>,
-    scattered: watch::Sender<bool>,
-    wake: Notify,
-    /// Some of the log is kept no longer.
-    let_go: Arc<Notify>,
+    /// Whether the group is a shard without consumers. See [`Self::can_delay_commit`].
+    can_delay_commit: AtomicBool,
+    /// Whether the state machine needs the leader to scan blocks.
+    scan_pending: watch::Sender<bool>,
+    compactable_bytes: watch::Sender<u64>,
+    needs_merge: watch::Sender<bool>,
+    maintenance_wakeup: Notify,
+    /// Notified when a [`LogRetentionGuard`] is dropped.
+    log_released: Arc<Notify>,
 }
 
-/// Of [`crate::ConsensusOptions`] what a replica needs.
+/// The subset of [`crate::ConsensusOptions`] that a replica needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
-    /// Blocks are kept for a transfer for so long.
+pub(crate) struct ReplicaOptions {
+    /// How long the blocks of a snapshot transfer are retained, at most.
     pub(crate) transfer_timeout: Duration,
-    /// So many kept entries are many.
-    pub(crate) gather_entries_min: u64,
+    /// Number of retained entries from which the leader merges small blocks.
+    pub(crate) merge_entries_min: u64,
 }
 
-impl Bounds {
-    fn is_scattered(self, machine: &Machine) -> bool {
-        machine.shard().is_some_and(|shard| shard.kept_entries() >= self.gather_entries_min)
+impl ReplicaOptions {
+    fn needs_merge(self, machine: &Machine) -> bool {
+        machine.shard().is_some_and(|shard| shard.retained_entries() >= self.merge_entries_min)
     }
 }
 
-/// What changes as entries are applied. Locked for the time of one entry, never across an await.
+/// The state that changes as entries are applied. Locked for one entry at a time, and never across an await.
 struct State {
     machine: Machine,
-    /// What became of messages since this node has applied what it had in its log.
+    /// Outcomes of recent messages, recorded since the replay after startup finished.
     history: History,
     membership: StoredMembership,
-    /// Blocks that nobody needs since the last checkpoint, or that a transfer still needs.
-    dropped: Vec<u64>,
-    /// Something changed since the last checkpoint: since when.
-    dirty: Option<Instant>,
+    /// Blocks that the state machine has dropped. The next checkpoint releases them unless a transfer needs them.
+    pending_drops: Vec<u64>,
+    /// Time of the first change after the last checkpoint; `None` if nothing has changed.
+    dirty_since: Option<Instant>,
     bytes_since_checkpoint: u64,
     /// How long the last checkpoint took.
-    checkpoint_took: Duration,
-    /// Rows that had changed since then when an entry was counted last.
+    checkpoint_duration: Duration,
+    /// Number of changed rows after the previous entry.
     rows_seen: usize,
     bytes_since_snapshot: u64,
     snapshot_index: Option<u64>,
     /// See [`checkpoint::snapshot_delay`]; 0 once this replica has written a snapshot.
     snapshot_delay: u64,
-    /// While set, entries up to this index may have been applied before the last stop: their effects are not told.
+    /// The last index to replay after a start. These entries may have been applied before the restart, so their effects
+    /// are discarded. `None` once the replay has finished.
     replay_until: Option<u64>,
-    /// Images that transfers may be sending.
-    pins: Vec<Weak<Image>>,
-    /// The image that transfers use now.
-    transfer: Option<(SnapshotMeta, Arc<Image>)>,
-    /// Transfers coming in: while there are any, no block is dropped.
-    receiving: usize,
-    /// What is kept of the log for followers that take a snapshot now.
-    sending: Vec<Weak<KeptLog>>,
-    /// The newest snapshot on disk, for openraft's start; gone once it runs.
-    stored: Option<(SnapshotMeta, Arc<Image>)>,
+    /// Images in use by transfers or backups. Their blocks must be retained.
+    pinned_images: Vec<Weak<Image>>,
+    /// The most recent image read for a transfer, cached for further attempts.
+    transfer_image: Option<(SnapshotMeta, Arc<Image>)>,
+    /// Number of live [`BlockDropGuard`]s. While it is not 0, no block is released.
+    drop_guards: usize,
+    /// The guards that retain the log for followers that are receiving a snapshot.
+    log_guards: Vec<Weak<LogRetentionGuard>>,
+    /// The newest snapshot on disk. openraft needs it only during startup, after which it is cleared.
+    stored_snapshot: Option<(SnapshotMeta, Arc<Image>)>,
     running: bool,
 }
 
 impl Replica {
-    /// Reads what the last checkpoint, snapshot and log hold.
+    /// Loads a replica from its last checkpoint and snapshot. openraft replays the rest of the log.
     pub(crate) async fn recover(
         me: Voter,
         group: GroupId,
         storage: GroupStorage,
         effects: Arc<dyn EffectSink>,
-        bounds: Bounds,
+        options: ReplicaOptions,
     ) -> Result<Arc<Self>, StartError> {
         let unreadable = |source| StartError::Storage { group, source };
         let recovered = storage.recovered().await.map_err(unreadable)?;
-        let machine = match recovered.applied {
-            None => Machine::new(group),
-            Some(_) => {
-                let rows = recovered.rows.into_iter().map(|row| (row.key, row.value));
-                Machine::load(group, rows).map_err(|source| StartError::Machine { group, source })?
-            }
-        };
+        let machine = checkpointed_machine(group, recovered.applied, recovered.rows)?;
         let membership = match recovered.meta {
             None => StoredMembership::default(),
-            Some(meta) => understood(group, meta)?.last_membership,
+            Some(meta) => validated_meta(group, meta)?.last_membership,
         };
         let stored = match storage.snapshot().await.map_err(unreadable)? {
             None => None,
-            Some(stored) => Some((understood(group, stored.meta)?, Arc::new(Image::stored(stored.rows)))),
+            Some(stored) => Some((validated_meta(group, stored.meta)?, Arc::new(Image::stored(stored.rows)))),
         };
         let last = storage.last();
-        probe::tell(|| Fact::Recovered { voter: me, group, purged: storage.purged(), last });
+        simulation::record(|| Fact::Recovered { voter: me, group, purged: storage.purged(), last });
         let mut state = State::new(machine, membership);
         state.replay_until = last.map(|id| id.index).filter(|last| *last > state.applied_index());
         state.snapshot_index = stored.as_ref().and_then(|(meta, _)| meta.last_log_id.map(|id| id.index));
         state.bytes_since_snapshot = storage.log_bytes_since(state.snapshot_index.unwrap_or(0));
         state.snapshot_delay = if stored.is_some() { 0 } else { checkpoint::snapshot_delay(me.node) };
-        state.stored = stored;
-        state.stand_in(storage.purged());
-        state.dropped = orphans(&storage, &state.machine);
+        state.stored_snapshot = stored;
+        state.use_rows_if_snapshot_unreadable(storage.purged());
+        state.pending_drops = orphaned_blocks(&storage, &state.machine);
         let caught_up = state.replay_until.is_none();
         let applied = watch::Sender::new(state.applied_index());
-        let scans = watch::Sender::new(state.has_scan());
-        let compactable = watch::Sender::new(state.compactable());
-        let scattered = watch::Sender::new(bounds.is_scattered(&state.machine));
-        let unhurried = AtomicBool::new(state.is_unhurried());
+        let scan_pending = watch::Sender::new(state.has_scan());
+        let compactable_bytes = watch::Sender::new(state.compactable_bytes());
+        let needs_merge = watch::Sender::new(options.needs_merge(&state.machine));
+        let can_delay_commit = AtomicBool::new(state.can_delay_commit());
         let replica = Self {
             me,
             group,
             storage,
             effects,
-            bounds,
+            options,
             state: Mutex::new(state),
-            writing: Arc::default(),
+            write_lock: Arc::default(),
             applied,
             appended: watch::Sender::new(0),
-            unhurried,
-            scans,
-            compactable,
-            scattered,
-            wake: Notify::new(),
-            let_go: Arc::default(),
+            can_delay_commit,
+            scan_pending,
+            compactable_bytes,
+            needs_merge,
+            maintenance_wakeup: Notify::new(),
+            log_released: Arc::default(),
         };
         if caught_up {
             replica.effects.emit(GroupEvent::CaughtUp { group });
@@ -183,46 +183,47 @@ impl Replica {
         self.applied.subscribe()
     }
 
-    /// Index of the last entry that was appended, as far as it came since the replica runs.
+    /// Watches the index of the last entry appended since this replica started.
     pub(crate) fn appended(&self) -> watch::Receiver<u64> {
         self.appended.subscribe()
     }
 
-    /// Entries up to this one are in the log, durable or not.
-    pub(crate) fn note_appended(&self, index: u64) {
+    /// Records that the log now ends at `index`. The entries may not be durable yet.
+    pub(crate) fn record_appended(&self, index: u64) {
         self.appended.send_replace(index);
     }
 
-    /// Whether the others may hear a little later of what is committed: nobody consumes, so that nothing is to be delivered.
-    pub(crate) fn is_unhurried(&self) -> bool {
-        self.unhurried.load(Ordering::Relaxed)
+    /// Returns whether followers may learn the commit index a little late. True for a shard without consumers, because
+    /// no delivery waits for it.
+    pub(crate) fn can_delay_commit(&self) -> bool {
+        self.can_delay_commit.load(Ordering::Relaxed)
     }
 
-    /// Whether the machine waits for a leader to look into blocks.
-    pub(crate) fn scans(&self) -> watch::Receiver<bool> {
-        self.scans.subscribe()
+    /// Watches whether the state machine needs the leader to scan blocks.
+    pub(crate) fn scan_pending(&self) -> watch::Receiver<bool> {
+        self.scan_pending.subscribe()
     }
 
-    /// Bytes that compaction would free.
-    pub(crate) fn compactable(&self) -> watch::Receiver<u64> {
-        self.compactable.subscribe()
+    /// Watches the bytes that compaction would free.
+    pub(crate) fn compactable_bytes(&self) -> watch::Receiver<u64> {
+        self.compactable_bytes.subscribe()
     }
 
-    /// Whether many entries are kept.
-    pub(crate) fn is_scattered(&self) -> watch::Receiver<bool> {
-        self.scattered.subscribe()
+    /// Watches whether the leader should merge small blocks.
+    pub(crate) fn needs_merge(&self) -> watch::Receiver<bool> {
+        self.needs_merge.subscribe()
     }
 
-    /// Looks at the machine. `look` must be short: apply waits for it.
-    pub(crate) fn read<R>(&self, look: impl FnOnce(&Machine) -> R) -> R {
-        self.recall(|machine, _| look(machine))
+    /// Calls `query` with the state machine. It must be short, because it blocks the applying of entries.
+    pub(crate) fn read<R>(&self, query: impl FnOnce(&Machine) -> R) -> R {
+        self.read_with_history(|machine, _| query(machine))
     }
 
-    /// The same, with what is remembered of messages that were settled.
-    pub(crate) fn recall<R>(&self, look: impl FnOnce(&Machine, &History) -> R) -> R {
+    /// Like [`Self::read`], but also passes the history of recently settled messages.
+    pub(crate) fn read_with_history<R>(&self, query: impl FnOnce(&Machine, &History) -> R) -> R {
         let state = self.lock();
-        // Whoever only looks leaves nothing half-done: its panic is not the replica's end.
-        let seen = catch_unwind(AssertUnwindSafe(|| look(&state.machine, &state.history)));
+        // A reader cannot leave the state half-changed, so its panic must not poison the lock and stop the replica.
+        let seen = catch_unwind(AssertUnwindSafe(|| query(&state.machine, &state.history)));
         drop(state);
         match seen {
             Ok(seen) => seen,
@@ -236,22 +237,23 @@ impl Replica {
         (state.machine.applied(), state.membership.clone())
     }
 
-    /// Index and checksum of the blocks that a sender of a snapshot need not send: of entries that were applied, and those that
-    /// were received. The log beyond may still be cut, by the very install of that snapshot.
-    pub(crate) fn firm_blocks(&self) -> Vec<(u64, u32)> {
+    /// Returns index and checksum of the blocks that the sender of a snapshot can skip: those of applied entries, and
+    /// those received in an earlier transfer. Blocks of later entries do not count, because installing the snapshot may
+    /// truncate them.
+    pub(crate) fn stable_blocks(&self) -> Vec<(u64, u32)> {
         let applied = self.lock().applied_index();
         self.storage.held_blocks(applied)
     }
 
-    /// openraft has started: snapshots are for followers from here on.
-    pub(crate) fn started(&self) {
+    /// Records that openraft has started. From now on it requests snapshots only to send them to followers.
+    pub(crate) fn mark_running(&self) {
         let mut state = self.lock();
         state.running = true;
-        state.stored = None;
+        state.stored_snapshot = None;
     }
 
-    /// The log was cut: what was to be replayed beyond `last` never happened.
-    pub(crate) fn truncated_after(&self, last: Option<u64>) {
+    /// Shortens the replay after the log was truncated after index `last`.
+    pub(crate) fn record_truncation(&self, last: Option<u64>) {
         let mut state = self.lock();
         let Some(until) = state.replay_until else { return };
         let applied = state.applied_index();
@@ -263,39 +265,40 @@ impl Replica {
         }
     }
 
-    /// Resolves when upkeep may be due.
-    pub(crate) async fn woken(&self) {
-        self.wake.notified().await;
+    /// Waits until a checkpoint or snapshot may be due.
+    pub(crate) async fn wait_for_maintenance(&self) {
+        self.maintenance_wakeup.notified().await;
     }
 
-    /// Resolves when some of the log may go that was kept for a transfer.
-    pub(crate) async fn log_let_go(&self) {
-        self.let_go.notified().await;
+    /// Waits until a transfer has released the log entries that it retained.
+    pub(crate) async fn wait_for_log_release(&self) {
+        self.log_released.notified().await;
     }
 
-    /// The state as it is, also after a panic in the middle of a change: the replica then ends with the next entry.
+    /// Locks the state, even if a panic has poisoned the lock. A poisoned replica stops at its next entry.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state, to apply an entry to it or to write it down. What a panic left half-changed is for neither: the next start
-    /// goes on from the last checkpoint.
-    fn whole(&self) -> Result<MutexGuard<'_, State>, StorageError> {
+    /// Locks the state to apply an entry or write a checkpoint. Fails if a panic may have left the state half-changed.
+    /// The next start then continues from the last checkpoint.
+    fn lock_unpoisoned(&self) -> Result<MutexGuard<'_, State>, StorageError> {
         self.state.lock().map_err(|_| StorageError::Panicked)
     }
 }
 
 impl State {
-    /// The newest snapshot file may have become unreadable: the rows, which reach beyond everything that was purged, then
-    /// stand in for it until the next one is written, which is at once.
-    fn stand_in(&mut self, purged: Option<LogId>) {
-        let covered = self.stored.as_ref().and_then(|(meta, _)| meta.last_log_id.as_ref()).map(|id| id.index);
+    /// If no readable snapshot file covers the purged log, reports the checkpointed rows as the current snapshot and
+    /// makes a new file due at once. The checkpoint always covers the purged entries.
+    fn use_rows_if_snapshot_unreadable(&mut self, purged: Option<LogId>) {
+        let covered =
+            self.stored_snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id.as_ref()).map(|id| id.index);
         if purged.is_none_or(|purged| covered >= Some(purged.index)) {
             return;
         }
-        probe::sometimes("rows stood in for a snapshot");
-        tracing::warn!(?purged, ?covered, "the newest snapshot cannot be read: another one is written");
-        self.stored = Some((self.meta(), Arc::new(Image::stored(self.rows()))));
+        simulation::reached("checkpoint used in place of a snapshot");
+        tracing::warn!(?purged, ?covered, "the newest snapshot is unreadable; writing a new one");
+        self.stored_snapshot = Some((self.meta(), Arc::new(Image::stored(self.rows()))));
         self.bytes_since_snapshot = u64::MAX / 2;
     }
 
@@ -304,20 +307,20 @@ impl State {
             history: History::new(machine.now()),
             machine,
             membership,
-            dropped: Vec::new(),
-            dirty: None,
+            pending_drops: Vec::new(),
+            dirty_since: None,
             bytes_since_checkpoint: 0,
-            checkpoint_took: Duration::ZERO,
+            checkpoint_duration: Duration::ZERO,
             rows_seen: 0,
             bytes_since_snapshot: 0,
             snapshot_index: None,
             snapshot_delay: 0,
             replay_until: None,
-            pins: Vec::new(),
-            transfer: None,
-            receiving: 0,
-            sending: Vec::new(),
-            stored: None,
+            pinned_images: Vec::new(),
+            transfer_image: None,
+            drop_guards: 0,
+            log_guards: Vec::new(),
+            stored_snapshot: None,
             running: false,
         }
     }
@@ -330,15 +333,15 @@ impl State {
         self.machine.shard().is_some_and(Shard::has_scan)
     }
 
-    fn is_unhurried(&self) -> bool {
+    fn can_delay_commit(&self) -> bool {
         self.machine.shard().is_some_and(|shard| !shard.has_consumers())
     }
 
-    fn compactable(&self) -> u64 {
+    fn compactable_bytes(&self) -> u64 {
         self.machine.shard().map_or(0, Shard::compactable_bytes)
     }
 
-    /// What describes the state as it is now.
+    /// Returns the snapshot metadata for the current state.
     fn meta(&self) -> SnapshotMeta {
         SnapshotMeta {
             last_log_id: self.machine.applied().map(raft_log_id),
@@ -347,13 +350,26 @@ impl State {
     }
 }
 
-fn understood(group: GroupId, meta: Vec<u8>) -> Result<SnapshotMeta, StartError> {
+/// Loads the state machine from the rows of a checkpoint, or creates an empty one if no entry was `applied`.
+pub(crate) fn checkpointed_machine(
+    group: GroupId,
+    applied: Option<LogId>,
+    rows: Vec<Row>,
+) -> Result<Machine, StartError> {
+    if applied.is_none() {
+        return Ok(Machine::new(group));
+    }
+    let rows = rows.into_iter().map(|row| (row.key, row.value));
+    Machine::load(group, rows).map_err(|source| StartError::Machine { group, source })
+}
+
+fn validated_meta(group: GroupId, meta: Vec<u8>) -> Result<SnapshotMeta, StartError> {
     codec::decode_snapshot_meta(meta.into()).map_err(|source| StartError::Format { group, source })
 }
 
-/// Blocks that storage keeps although the machine needs none of them: their drop was put off for a transfer when the
-/// node stopped.
-fn orphans(storage: &GroupStorage, machine: &Machine) -> Vec<u64> {
+/// Returns the stored blocks that the state machine no longer needs. They remain if the node stopped while a transfer
+/// was delaying their release.
+fn orphaned_blocks(storage: &GroupStorage, machine: &Machine) -> Vec<u64> {
     let Some(applied) = machine.applied() else { return Vec::new() };
     let mut live = machine.live_blocks();
     live.sort_unstable();

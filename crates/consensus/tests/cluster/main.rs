@@ -1,4 +1,4 @@
-//! Three replicas of a shard: what a majority has confirmed survives whatever happens to one of them.
+//! Tests of one shard with three replicas: confirmed entries survive crashes, restarts and membership changes.
 
 mod refusals;
 mod repairs;
@@ -8,7 +8,7 @@ use quorate_consensus::{GroupEvent, ProposeError, Role, WaitError};
 use quorate_machine::Answer;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use support::batch::{self, commit, stored, tick};
+use support::batch::{self, commit, stored_count, tick};
 use support::{Cluster, GROUP, Publisher, TestNode, address, until, voter};
 use tokio::time::Instant;
 
@@ -19,12 +19,12 @@ async fn every_proposal_gets_one_reply_and_all_replicas_agree() {
     let group = cluster.group(cluster.leader().await);
     let mut proposals = Vec::new();
     for number in 0..200_u64 {
-        let entry = publisher.next(&number.to_le_bytes());
+        let entry = publisher.next_entry(&number.to_le_bytes());
         proposals.push(group.propose(entry, true).await.unwrap());
     }
     let mut last = None;
     for (number, proposal) in proposals.into_iter().enumerate() {
-        proposal.flushed.await.expect("the leader's own disk has it");
+        proposal.flushed.await.expect("the leader has synced the entry");
         let (id, replies) = proposal.outcome.await.unwrap();
         assert!(last < Some(id), "entries are in the order of their proposals");
         last = Some(id);
@@ -41,7 +41,7 @@ async fn every_proposal_gets_one_reply_and_all_replicas_agree() {
     assert_eq!(never, Err(WaitError::Deadline { group: GROUP, index: index + 1_000 }));
     cluster.converge().await;
     for node in 1..=3 {
-        assert_eq!(stored(&cluster.group(node)), 200);
+        assert_eq!(stored_count(&cluster.group(node)), 200);
         let status = cluster.group(node).status();
         assert_eq!(status.members.voters, (1..=3).map(|node| voter(node, 1)).collect());
         assert_eq!(status.role == Role::Leader, status.leadership.me);
@@ -49,7 +49,7 @@ async fn every_proposal_gets_one_reply_and_all_replicas_agree() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_confirmed_publish_survives_the_death_of_the_leader() {
+async fn confirmed_publish_survives_a_leader_crash() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let mut confirmed = Vec::new();
@@ -58,7 +58,7 @@ async fn a_confirmed_publish_survives_the_death_of_the_leader() {
             confirmed.push((publisher.publish(&cluster, &[round, number]).await, [round, number]));
         }
         let leader = cluster.leader().await;
-        // Proposed and never answered: it may or may not survive, but not twice.
+        // An entry in flight during the crash may or may not survive, but must not be applied twice.
         let lost = cluster.group(leader).propose(tick(), false).await.unwrap();
         cluster.nodes.get_mut(&leader).unwrap().kill();
         confirmed.push((publisher.publish(&cluster, &[round, 99]).await, [round, 99]));
@@ -68,7 +68,7 @@ async fn a_confirmed_publish_survives_the_death_of_the_leader() {
     cluster.converge().await;
     for node in 1..=3 {
         let group = cluster.group(node);
-        assert_eq!(stored(&group), confirmed.len() as u64);
+        assert_eq!(stored_count(&group), confirmed.len() as u64);
         for ((id, _), expected) in &confirmed {
             assert_eq!(batch::body(&group, id.index).await.unwrap(), expected.as_slice());
         }
@@ -78,7 +78,7 @@ async fn a_confirmed_publish_survives_the_death_of_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_away_longer_than_the_log_is_kept_comes_back_by_snapshot_with_its_live_blocks() {
+async fn lagging_follower_receives_a_snapshot_with_live_blocks() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let (early, _) = publisher.publish(&cluster, b"before").await;
@@ -99,7 +99,7 @@ async fn a_follower_away_longer_than_the_log_is_kept_comes_back_by_snapshot_with
     cluster.boot(away).await;
     cluster.converge().await;
     let group = cluster.group(away);
-    until("it tells of the snapshot", || async {
+    until("the follower reports the installed snapshot", || async {
         let events = cluster.nodes[&away].events().all();
         events.iter().any(|event| matches!(event, GroupEvent::Installed { .. })).then_some(())
     })
@@ -108,7 +108,7 @@ async fn a_follower_away_longer_than_the_log_is_kept_comes_back_by_snapshot_with
     for (id, number) in &entries {
         assert_eq!(batch::body(&group, id.index).await.unwrap(), number.to_le_bytes().as_slice());
     }
-    // What it was sent is durable.
+    // The installed snapshot survives a crash.
     cluster.nodes.get_mut(&away).unwrap().kill();
     cluster.boot(away).await;
     cluster.converge().await;
@@ -119,7 +119,7 @@ async fn a_follower_away_longer_than_the_log_is_kept_comes_back_by_snapshot_with
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wiped_node_comes_back_as_a_learner_under_a_new_incarnation_and_is_promoted() {
+async fn wiped_node_rejoins_as_a_learner_and_is_promoted() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let (entry, _) = publisher.publish(&cluster, b"kept by the others").await;
@@ -129,12 +129,12 @@ async fn a_wiped_node_comes_back_as_a_learner_under_a_new_incarnation_and_is_pro
     let (former, present) = (voter(wiped, 1), voter(wiped, 2));
     let node = TestNode::new(present, address(wiped), cluster.hub.clone(), 77);
     cluster.nodes.insert(wiped, node);
-    // It is told who began the group, and is not one of them: it must not begin it anew.
+    // The new incarnation is not among the initial voters, so it must not initialize the group again.
     cluster.boot(wiped).await;
     for number in 0..150_u8 {
         publisher.publish(&cluster, &[number]).await;
     }
-    // The leader has tried to reach the voter that this node was: every frame was refused.
+    // The leader has been sending to the old incarnation, and the node refused every frame.
     assert_eq!(cluster.group(wiped).status().last, None);
     assert_eq!(cluster.group(wiped).status().role, Role::Learner);
 
@@ -156,16 +156,17 @@ async fn a_wiped_node_comes_back_as_a_learner_under_a_new_incarnation_and_is_pro
     let body = batch::body(&cluster.group(wiped), entry.index).await;
     assert_eq!(body.unwrap(), b"kept by the others".as_slice());
 
-    // It counts: with another node down it is needed for every majority.
+    // With another node down, the new voter is needed for a majority.
     let leader = cluster.leader().await;
     let other = (1..=3).find(|node| ![wiped, leader].contains(node)).unwrap();
     cluster.nodes.get_mut(&other).unwrap().kill();
     publisher.publish(&cluster, b"with two of three").await;
 }
 
-/// A majority that counts on what a replica had before it left must be able to count on its vote (Raft §5.4.1).
+/// A replica that helped to commit an entry must not elect a leader without it, even after its log was removed (Raft
+/// §5.4.1).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_left_and_came_back_helps_nobody_to_lead_who_lacks_what_it_had() {
+async fn readded_replica_does_not_elect_a_leader_that_lacks_its_former_entries() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     cluster.converge().await;
@@ -176,30 +177,30 @@ async fn a_replica_that_left_and_came_back_helps_nobody_to_lead_who_lacks_what_i
     cluster.nodes.get_mut(&behind).unwrap().kill();
     publisher.publish(&cluster, b"confirmed by the other two").await;
     cluster.nodes.get_mut(&leader).unwrap().kill();
-    cluster.nodes[&back].leave_and_return().await;
+    cluster.nodes[&back].remove_and_readd_group().await;
     cluster.boot(behind).await;
     // Several election timeouts.
     tokio::time::sleep(Duration::from_secs(4)).await;
     for node in [behind, back] {
         assert!(
             !cluster.group(node).leadership().borrow().me,
-            "node {node} leads without what was confirmed"
+            "node {node} is the leader without having the confirmed entry"
         );
     }
     cluster.boot(leader).await;
     publisher.publish(&cluster, b"the next one").await;
     cluster.converge().await;
     for node in 1..=3 {
-        assert_eq!(stored(&cluster.group(node)), 2);
+        assert_eq!(stored_count(&cluster.group(node)), 2);
     }
-    // It has all of it again, and is needed now.
+    // The re-added replica has caught up, and is now needed for a majority.
     cluster.nodes.get_mut(&behind).unwrap().kill();
     publisher.publish(&cluster, b"with its vote").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo full`"]
-async fn a_follower_that_installs_a_snapshot_slowly_catches_up_while_publishing_goes_on() {
+async fn follower_with_a_slow_snapshot_install_catches_up_under_load() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let away = cluster.follower().await;
@@ -209,8 +210,8 @@ async fn a_follower_that_installs_a_snapshot_slowly_catches_up_while_publishing_
     while cluster.group(leader).status().purged.is_none_or(|purged| purged.index <= last_seen + 1) {
         publisher.publish(&cluster, b"while it is away").await;
     }
-    // Longer than a transfer may make no progress.
-    cluster.nodes[&away].slow_down(Duration::from_millis(1_500));
+    // Make the install take longer than the idle timeout of a transfer.
+    cluster.nodes[&away].set_store_latency(Duration::from_millis(1_500));
     cluster.boot(away).await;
     let begun = Instant::now();
     loop {
@@ -219,12 +220,12 @@ async fn a_follower_that_installs_a_snapshot_slowly_catches_up_while_publishing_
         if behind < 50 {
             break;
         }
-        assert!(begun.elapsed() < Duration::from_secs(50), "it lacks {behind} entries and never has them");
+        assert!(begun.elapsed() < Duration::from_secs(50), "the follower is still {behind} entries behind");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_tells_no_effects_of_what_it_replays_and_then_that_it_caught_up() {
+async fn restart_emits_no_replayed_effects_and_reports_caught_up_once() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     for number in 0..40_u8 {
@@ -236,37 +237,37 @@ async fn a_restart_tells_no_effects_of_what_it_replays_and_then_that_it_caught_u
     cluster.nodes.get_mut(&node).unwrap().kill();
     cluster.boot(node).await;
     cluster.converge().await;
-    let events = until("it tells that it caught up", || async {
+    let events = until("the follower reports that it has caught up", || async {
         let events = cluster.nodes[&node].events().all();
         events.iter().any(|event| matches!(event, GroupEvent::CaughtUp { .. })).then_some(events)
     })
     .await;
     let caught_up = events.iter().filter(|event| matches!(event, GroupEvent::CaughtUp { .. })).count();
     assert_eq!(caught_up, 1, "{events:?}");
-    let told_of = |event: &GroupEvent| match event {
+    let effects_index = |event: &GroupEvent| match event {
         GroupEvent::Effects { at, .. } => Some(at.index),
         GroupEvent::CaughtUp { .. } | GroupEvent::Installed { .. } => None,
     };
-    assert!(events.iter().filter_map(told_of).all(|index| index > last), "{events:?}");
+    assert!(events.iter().filter_map(effects_index).all(|index| index > last), "{events:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_over_on_request_and_an_orderly_stop_keeps_everything() {
+async fn leadership_transfer_and_clean_shutdown_keep_all_entries() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     publisher.publish(&cluster, b"one").await;
     cluster.converge().await;
     let leader = cluster.leader().await;
-    let heir = (1..=3).find(|node| *node != leader).unwrap();
-    until("the heir leads, and the old leader names it", || async {
+    let successor = (1..=3).find(|node| *node != leader).unwrap();
+    until("the successor leads, and the old leader redirects to it", || async {
         let now = cluster.leader().await;
-        if now != heir {
-            cluster.group(now).transfer_leader(voter(heir, 1)).await.unwrap();
+        if now != successor {
+            cluster.group(now).transfer_leader(voter(successor, 1)).await.unwrap();
             return None;
         }
-        // Until the heir's first message reaches it, it may know of no leader at all.
+        // The old leader may know of no leader until the successor's first message arrives.
         let refused = commit(&cluster.group(leader), tick(), false).await.err()?;
-        matches!(refused, ProposeError::NotLeader { leader: Some(to), .. } if to == voter(heir, 1))
+        matches!(refused, ProposeError::NotLeader { leader: Some(to), .. } if to == voter(successor, 1))
             .then_some(())
     })
     .await;
@@ -276,14 +277,18 @@ async fn leadership_is_handed_over_on_request_and_an_orderly_stop_keeps_everythi
     }
     for node in 1..=3 {
         cluster.boot(node).await;
-        assert_eq!(stored(&cluster.group(node)), 1, "the last checkpoint has it before anyone leads");
+        assert_eq!(
+            stored_count(&cluster.group(node)),
+            1,
+            "the final checkpoint has the message before any election"
+        );
     }
     publisher.publish(&cluster, b"two").await;
     assert_ne!(cluster.converge().await, hash);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_voter_that_is_left_stands_though_the_leader_that_it_knows_has_left_the_group() {
+async fn last_voter_campaigns_after_the_leader_was_removed() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     publisher.publish(&cluster, b"one").await;
@@ -291,15 +296,15 @@ async fn the_only_voter_that_is_left_stands_though_the_leader_that_it_knows_has_
     let leader = cluster.leader().await;
     let last = cluster.follower().await;
     cluster.group(leader).change_voters(BTreeSet::from([voter(last, 1)])).await.unwrap();
-    // Before it has handed over.
+    // Kill the removed leader before it transfers leadership.
     cluster.nodes.get_mut(&leader).unwrap().kill();
     assert_eq!(cluster.leader().await, last);
     publisher.publish(&cluster, b"two").await;
-    assert_eq!(stored(&cluster.group(last)), 2);
+    assert_eq!(stored_count(&cluster.group(last)), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_off_leader_confirms_nothing() {
+async fn leader_without_a_majority_confirms_nothing() {
     let mut cluster = Cluster::start().await;
     Publisher::open(&cluster).await;
     let leader = cluster.leader().await;

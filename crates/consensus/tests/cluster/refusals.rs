@@ -1,4 +1,4 @@
-//! What a peer port refuses.
+//! Tests of the peer port: it refuses invalid frames, and accepts many streams.
 
 use crate::support::{CLUSTER, Cluster, GROUP, address, voter};
 use quorate_types::ClusterId;
@@ -18,7 +18,7 @@ fn frame(cluster: ClusterId, target: u64, incarnation: u64, group: u64) -> Frame
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_for_another_cluster_incarnation_or_group_and_garbage_are_refused() {
+async fn misaddressed_and_malformed_frames_are_refused() {
     let cluster = Cluster::start().await;
     let channel = cluster.hub.channel(&address(1), &ChannelOptions::peer()).unwrap();
     let mut stub = RaftClient::new(channel);
@@ -37,13 +37,13 @@ async fn frames_for_another_cluster_incarnation_or_group_and_garbage_are_refused
         assert_eq!(stub.pre_vote(frame.clone()).await.unwrap_err().code(), code, "{frame:?}");
         assert_eq!(stub.transfer_leader(frame.clone()).await.unwrap_err().code(), code, "{frame:?}");
     }
-    // None of it did any harm.
+    // The group still works.
     cluster.leader().await;
 }
 
-/// Each group that a node leads has streams to it, and heartbeats come on the same connection.
+/// A leader has one stream per group to each follower, and its heartbeats must get through on the same connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_between_nodes_takes_calls_beside_more_streams_than_a_client_may_have() {
+async fn peer_connection_allows_more_streams_than_a_client_connection() {
     let cluster = Cluster::start().await;
     let channel = cluster.hub.channel(&address(1), &ChannelOptions::peer()).unwrap();
     let mut stub = RaftClient::new(channel);
@@ -54,7 +54,10 @@ async fn a_connection_between_nodes_takes_calls_beside_more_streams_than_a_clien
     let streams: Vec<_> = (0..1_200).map(open).collect();
     tokio::time::sleep(Duration::from_millis(500)).await;
     let answer = tokio::time::timeout(Duration::from_secs(10), stub.vote(frame(CLUSTER, 1, 1, 99))).await;
-    assert_eq!(answer.expect("it waits for one of them to end").unwrap_err().code(), Code::Unavailable);
+    assert_eq!(
+        answer.expect("the call must not wait for a stream to end").unwrap_err().code(),
+        Code::Unavailable
+    );
     assert!(streams.iter().all(|stream| !stream.is_finished()));
     streams.iter().for_each(tokio::task::JoinHandle::abort);
 }

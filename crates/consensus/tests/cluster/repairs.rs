@@ -1,6 +1,6 @@
-//! Damaged entries of the log come back from any replica that has them.
+//! Tests that damaged log entries are repaired from any replica that has them.
 
-use crate::support::batch::{self, stored};
+use crate::support::batch::{self, stored_count};
 use crate::support::{CLUSTER, Cluster, GROUP, Publisher, TestNode, address, until, voter};
 use futures::{StreamExt, stream};
 use quorate_wire::peer::raft_client::RaftClient;
@@ -8,7 +8,7 @@ use quorate_wire::peer::{Link, SnapshotEnd, SnapshotFrame, SnapshotHeader, snaps
 use quorate_wire::{ChannelOptions, Connect, member};
 use std::time::Duration;
 
-/// The content of a message that is found nowhere else.
+/// Returns a unique message body, which tests can find in the log files.
 fn content(number: usize) -> Vec<u8> {
     format!("<the content of message {number:03}>").into_bytes()
 }
@@ -21,8 +21,8 @@ async fn publish(cluster: &Cluster, publisher: &mut Publisher, count: usize) -> 
     entries
 }
 
-/// Every replica has every message, and none is damaged.
-async fn check_whole(cluster: &Cluster, entries: &[u64]) {
+/// Asserts that every replica has every message, and that no damaged entry remains.
+async fn assert_all_intact(cluster: &Cluster, entries: &[u64]) {
     until("all replicas run", || async {
         cluster.nodes.values().all(|node| node.try_group().is_some()).then_some(())
     })
@@ -32,12 +32,13 @@ async fn check_whole(cluster: &Cluster, entries: &[u64]) {
         for (number, index) in entries.iter().enumerate() {
             assert_eq!(batch::body(&node.group(), *index).await, Some(content(number).into()), "{}", node.me);
         }
-        until("everything is repaired", || async { node.storage().damaged().is_empty().then_some(()) }).await;
+        until("everything is repaired", || async { node.storage().log().damaged().is_empty().then_some(()) })
+            .await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rule_12_replicas_that_are_damaged_in_different_places_repair_each_other() {
+async fn rule_12_replicas_damaged_in_different_places_repair_each_other() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let entries = publish(&cluster, &mut publisher, 30).await;
@@ -45,7 +46,7 @@ async fn rule_12_replicas_that_are_damaged_in_different_places_repair_each_other
     for node in cluster.nodes.values_mut() {
         node.kill();
     }
-    // Before and after the checkpoint, and not in the last write, which could have been torn.
+    // Damage entries before and after the checkpoint. Avoid the last write, where damage counts as a torn write.
     for (at, node) in cluster.nodes.values().enumerate() {
         for number in [at, 10 + at, 25 + at] {
             node.damage(&content(number)).await;
@@ -54,17 +55,17 @@ async fn rule_12_replicas_that_are_damaged_in_different_places_repair_each_other
     for node in 1..=3 {
         cluster.boot(node).await;
     }
-    check_whole(&cluster, &entries).await;
-    publisher.publish(&cluster, b"the group goes on").await;
+    assert_all_intact(&cluster, &entries).await;
+    publisher.publish(&cluster, b"after the repair").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_that_is_found_late_is_repaired_while_the_leader_changes() {
+async fn damage_found_by_a_read_is_repaired_during_a_leader_change() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let entries = publish(&cluster, &mut publisher, 20).await;
     cluster.converge().await;
-    // After a start no entry is in memory.
+    // Restart, so that entries are read from disk instead of the cache.
     for node in 1..=3 {
         cluster.nodes.get_mut(&node).unwrap().kill();
         cluster.boot(node).await;
@@ -75,11 +76,11 @@ async fn damage_that_is_found_late_is_repaired_while_the_leader_changes() {
     let reading = tokio::spawn(async move { batch::body(&group, entries[7]).await });
     cluster.group(leader).transfer_leader(cluster.nodes[&(leader % 3 + 1)].me).await.unwrap();
     assert_eq!(reading.await.unwrap().unwrap(), content(7));
-    assert!(cluster.nodes[&leader].storage().damaged().is_empty());
+    assert!(cluster.nodes[&leader].storage().log().damaged().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_entry_is_cut_off_only_when_no_other_voter_ever_had_it() {
+async fn damaged_entry_is_truncated_only_if_no_other_voter_had_it() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let entries = publish(&cluster, &mut publisher, 5).await;
@@ -91,7 +92,7 @@ async fn a_damaged_entry_is_cut_off_only_when_no_other_voter_ever_had_it() {
     }
     // Two entries, so that the damaged one is not in the last write.
     for body in [&b"<never confirmed>"[..], b"last"] {
-        let proposal = cluster.group(leader).propose(publisher.next(body), true).await.unwrap();
+        let proposal = cluster.group(leader).propose(publisher.next_entry(body), true).await.unwrap();
         proposal.flushed.await.unwrap();
     }
     let node = cluster.nodes.get_mut(&leader).unwrap();
@@ -100,20 +101,20 @@ async fn a_damaged_entry_is_cut_off_only_when_no_other_voter_ever_had_it() {
     cluster.boot(leader).await;
     cluster.boot(others[0]).await;
     tokio::time::sleep(Duration::from_millis(1_500)).await;
-    assert!(cluster.nodes[&leader].try_group().is_none(), "the node that is away may have the entry");
+    assert!(cluster.nodes[&leader].try_group().is_none(), "the node that is down may have the entry");
     cluster.boot(others[1]).await;
-    check_whole(&cluster, &entries).await;
-    assert_eq!(stored(&cluster.group(leader)), 5);
+    assert_all_intact(&cluster, &entries).await;
+    assert_eq!(stored_count(&cluster.group(leader)), 5);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_others_have_purged_comes_by_snapshot_before_the_group_starts() {
+async fn damaged_entry_purged_by_the_others_is_replaced_by_a_snapshot() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let away = cluster.follower().await;
     let node = cluster.nodes.get_mut(&away).unwrap();
     node.kill();
-    // No checkpoint covers what comes now.
+    // No checkpoint covers the next entries.
     node.options.checkpoint_interval = Duration::from_secs(3_600);
     cluster.boot(away).await;
     let mut entries = publish(&cluster, &mut publisher, 20).await;
@@ -125,7 +126,7 @@ async fn what_the_others_have_purged_comes_by_snapshot_before_the_group_starts()
     for number in 20..320 {
         entries.push(publisher.publish(&cluster, &content(number)).await.0.index);
     }
-    until("the others have purged what is damaged", || async {
+    until("the other nodes have purged the damaged entry", || async {
         let purged = |node: &TestNode| {
             node.try_group().is_none_or(|g| g.status().purged.is_some_and(|p| p.index > last))
         };
@@ -133,7 +134,7 @@ async fn what_the_others_have_purged_comes_by_snapshot_before_the_group_starts()
     })
     .await;
     cluster.boot(away).await;
-    check_whole(&cluster, &entries).await;
+    assert_all_intact(&cluster, &entries).await;
 }
 
 /// Kills all nodes, damages the same message on each with `flips` bits, and starts them again.
@@ -158,7 +159,7 @@ async fn bit_that_flipped_in_every_copy_of_an_entry_is_corrected() {
     let mut publisher = Publisher::open(&cluster).await;
     let entries = publish(&cluster, &mut publisher, 10).await;
     damage_every_copy(&mut cluster, &content(5), 1).await;
-    check_whole(&cluster, &entries).await;
+    assert_all_intact(&cluster, &entries).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -167,7 +168,7 @@ async fn node_stops_when_every_copy_of_an_entry_is_destroyed() {
     let mut publisher = Publisher::open(&cluster).await;
     publish(&cluster, &mut publisher, 10).await;
     damage_every_copy(&mut cluster, &content(5), 2).await;
-    let failure = until("a node gives up", || async {
+    let failure = until("a node fails", || async {
         cluster.nodes.values().find_map(|node| node.registry().failed().borrow().clone())
     })
     .await;
@@ -231,7 +232,7 @@ async fn follower_catches_up_when_the_only_copy_of_an_entry_that_it_needs_is_dam
         cluster.group(2).status().purged.filter(|p| p.index > marker.index)
     })
     .await;
-    // After a start no entry is in memory.
+    // Restart, so that entries are read from disk instead of the cache.
     restart_node_1(&mut cluster).await;
     while cluster.leader().await != 1 {
         cluster.converge().await;
@@ -239,5 +240,5 @@ async fn follower_catches_up_when_the_only_copy_of_an_entry_that_it_needs_is_dam
     }
     cluster.nodes[&1].damage(b"only-copy").await;
     cluster.boot(3).await;
-    check_whole(&cluster, &entries).await;
+    assert_all_intact(&cluster, &entries).await;
 }

@@ -1,4 +1,4 @@
-//! What the benches of this crate share: their measure, and a shard in a steady state.
+//! Shared by this crate's benchmarks: the Criterion settings, and a shard in a steady state.
 #![allow(dead_code, reason = "each bench binary uses its own part")]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a bench fails by panicking")]
 
@@ -17,10 +17,10 @@ use std::time::Duration;
 
 /// The node that publishes and consumes.
 const NODE: NodeId = NodeId::new(1);
-/// Entries between two checkpoints: the set of changed rows neither grows for ever nor is always empty.
+/// Entries between checkpoints, so that the set of changed rows neither grows forever nor is always empty.
 const CHECKPOINT_ENTRIES: u64 = 64;
 
-/// All benches together are to take a minute or two: short times, and enough samples that a tenth shows.
+/// Settings that run all benchmarks in a minute or two, with enough samples to detect a change of 10%.
 pub(crate) fn criterion() -> Criterion {
     Criterion::default()
         .warm_up_time(Duration::from_millis(300))
@@ -30,14 +30,14 @@ pub(crate) fn criterion() -> Criterion {
         .configure_from_args()
 }
 
-/// One operation per message, as from a thousand publishers.
+/// One operation per message, as if each came from a different publisher.
 pub(crate) fn publishes(topics: &[TopicName], count: usize, body: &[u8]) -> (Vec<Op>, Vec<Bytes>) {
     let subject = Subject::parse("orders.eu.created").unwrap();
     let topics = topics.iter().cycle().take(count);
     topics.map(|topic| publish(topic, std::slice::from_ref(&subject), body)).unzip()
 }
 
-/// One operation with a message for each, as from one publisher.
+/// One operation with one message for each topic, as if from a single publisher.
 pub(crate) fn publish_each(topics: &[TopicName], body: &[u8]) -> (Vec<Op>, Vec<Bytes>) {
     let subject = Subject::parse("orders.eu.created").unwrap();
     let publish = |topic| one_publish(topic, std::slice::from_ref(&subject), body);
@@ -71,33 +71,33 @@ fn one_publish(topic: &TopicName, subjects: &[Subject], body: &[u8]) -> (Publish
     (publish, fragment)
 }
 
-/// How a consumer acks what it holds.
+/// How a consumer acks its messages.
 #[derive(Clone, Copy)]
 pub(crate) enum Ack {
-    /// Positions that follow each other in one settlement.
+    /// One settlement for each range of consecutive positions.
     Ranges,
-    /// A settlement for each message.
+    /// One settlement for each message.
     Each,
 }
 
-/// A shard and the one node that talks to it.
-pub(crate) struct World {
+/// A shard and the single node that sends it operations.
+pub(crate) struct BenchShard {
     machine: Machine,
     session: SessionId,
     sequence: u64,
     index: u64,
     consumers: u64,
-    /// What the last entry gave and nobody has looked at yet.
+    /// Output of the last entry, until [`Self::collect_output`] consumes it.
     last: Applied,
     held: Vec<Deliver>,
 }
 
-impl World {
+impl BenchShard {
     pub(crate) fn new() -> Self {
         let mut machine = Machine::new(GroupId::new(1));
-        let op = Op::Hello { node: NODE, boot: BootId::new(1) };
+        let op = Op::OpenNodeSession { node: NODE, boot: BootId::new(1) };
         let ops = vec![Envelope { origin: Origin::Leader, op }];
-        let hello = Batch { stamp: Millis::new(1), ops, block: Bytes::new() };
+        let hello = Batch { timestamp: Millis::new(1), ops, block: Bytes::new() };
         let applied = machine.apply(LogId { term: 1, index: 0 }, &hello);
         let [Ok(Answer::SessionOpened { session })] = applied.replies[..] else { panic!("no session") };
         Self {
@@ -113,21 +113,25 @@ impl World {
 
     pub(crate) fn topic(&mut self, name: &str) -> TopicName {
         let topic = TopicName::parse(name).unwrap();
-        self.ask(Op::CreateTopic { topic: topic.clone(), config: TopicConfig::default() });
+        self.execute(Op::CreateTopic { topic: topic.clone(), config: TopicConfig::default() });
         topic
     }
 
     pub(crate) fn subscription(&mut self, number: usize) -> SubscriptionName {
         let subscription = SubscriptionName::parse(&format!("s{number}")).unwrap();
         let config = SubscriptionConfig::default();
-        self.ask(Op::CreateSubscription { subscription: subscription.clone(), config, create_topic: false });
+        self.execute(Op::CreateSubscription {
+            subscription: subscription.clone(),
+            config,
+            create_topic: false,
+        });
         subscription
     }
 
     pub(crate) fn bind(&mut self, topic: &TopicName, subscription: &SubscriptionName, filter: &str) {
         let (topic, subscription) = (topic.clone(), subscription.clone());
         let filter = Filter::parse(filter).unwrap();
-        self.ask(Op::Bind {
+        self.execute(Op::Bind {
             topic,
             subscription,
             selectors: vec![filter.into()],
@@ -139,7 +143,7 @@ impl World {
     pub(crate) fn attach(&mut self, subscription: &SubscriptionName, credit: u32) {
         self.consumers += 1;
         let consumer = ConsumerId { session: self.session, number: self.consumers };
-        self.ask(Op::Attach {
+        self.execute(Op::Attach {
             consumer,
             subscription: subscription.clone(),
             credit,
@@ -148,13 +152,13 @@ impl World {
         });
     }
 
-    fn ask(&mut self, op: Op) {
+    fn execute(&mut self, op: Op) {
         let batch = self.batch(vec![op], &[]);
         self.apply(&batch);
-        self.look();
+        self.collect_output();
     }
 
-    /// The next entry: the operations with their numbers, and the block of their fragments.
+    /// Builds the next entry from the operations, with sequence numbers, and their fragments.
     pub(crate) fn batch(&mut self, ops: Vec<Op>, fragments: &[Bytes]) -> Batch {
         let mut block = BytesMut::new();
         fragments.iter().for_each(|fragment| block.extend_from_slice(fragment));
@@ -164,17 +168,18 @@ impl World {
             Envelope { origin: Origin::Session { session, sequence: self.sequence }, op }
         };
         let ops = ops.into_iter().map(number).collect();
-        Batch { stamp: Millis::new(self.index + 2), ops, block: block.freeze() }
+        Batch { timestamp: Millis::new(self.index + 2), ops, block: block.freeze() }
     }
 
-    /// Applies an entry: what is measured. [`Self::look`] must follow, so that nothing old is dropped here.
+    /// Applies an entry; this is the measured call. Call [`Self::collect_output`] afterwards, or the next call would
+    /// also measure dropping this output.
     pub(crate) fn apply(&mut self, batch: &Batch) {
         self.index += 1;
         self.last = self.machine.apply(LogId { term: 1, index: self.index }, batch);
     }
 
-    /// Looks at what the last entry gave: that nothing was refused, and what was delivered.
-    pub(crate) fn look(&mut self) {
+    /// Checks that the last entry refused nothing, and records its deliveries.
+    pub(crate) fn collect_output(&mut self) {
         let Applied { replies, effects, .. } = std::mem::take(&mut self.last);
         if let Some(refusal) = replies.iter().find_map(|reply| reply.as_ref().err()) {
             panic!("refused: {refusal}");
@@ -188,9 +193,9 @@ impl World {
         }
     }
 
-    /// An entry that acks everything that is held.
+    /// Builds an entry that acks all leased messages.
     pub(crate) fn ack(&mut self, how: Ack) -> Batch {
-        self.look();
+        self.collect_output();
         let held = std::mem::take(&mut self.held);
         let settle = |deliver: Deliver| Op::Settle {
             consumer: deliver.consumer,
@@ -202,11 +207,11 @@ impl World {
         self.batch(held.into_iter().map(settle).collect(), &[])
     }
 
-    /// Acks everything that is held, so that the next publish finds what the last one found.
+    /// Acks all leased messages, so that every publish starts from the same state.
     pub(crate) fn settle(&mut self) {
         let batch = self.ack(Ack::Ranges);
         self.apply(&batch);
-        self.look();
+        self.collect_output();
     }
 }
 

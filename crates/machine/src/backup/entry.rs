@@ -1,42 +1,43 @@
-//! Of an entry of the log the part that a copy takes: whole fragments, in which something is kept.
+//! Extracts the payloads that a backup needs from a log entry: the complete fragments that contain retained messages.
 
-use super::CopiedRow;
+use super::EncodedRow;
 use crate::block::{BlockError, fragment, span};
-use crate::rows::{self, RowKey};
+use crate::codec::encode_row;
+use crate::rows::RowKey;
 use crate::shard::Block;
 use bytes::{Bytes, BytesMut};
 use quorate_types::TopicId;
 use std::ops::Range;
 
-/// An entry in which there are blocks of topics.
+/// A log entry of the source shard, with the topic blocks that refer to it.
 #[derive(Clone, Debug)]
 pub struct SourceEntry {
     pub(super) index: u64,
     pub(super) blocks: Vec<(TopicId, u64, Block)>,
 }
 
-/// Blocks of topics and the payloads that they are of: a part of an entry that shares nothing with the others.
+/// A self-contained part of a log entry: topic blocks and their payloads. It shares no payloads with other parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CutEntry {
-    /// The blocks. Where they begin is counted from the beginning of `payload`.
-    pub rows: Vec<CopiedRow>,
-    /// Fragments, one after the other.
+pub struct ExtractedEntry {
+    /// The rows of the blocks. Their fragment positions are relative to the start of `payload`.
+    pub rows: Vec<EncodedRow>,
+    /// The fragments, concatenated.
     pub payload: Bytes,
 }
 
 impl SourceEntry {
-    /// Its place in the log of the shard that is copied.
+    /// The index of the entry in the log of the source shard.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// Cuts out of its payloads what is needed, in parts that are as small as can be: topics that have the same messages share
-    /// them in the copy as well.
+    /// Extracts the needed fragments from the entry's payloads, in parts that are as small as possible. Topics that
+    /// share messages also share them in the backup.
     ///
     /// # Errors
-    /// [`BlockError`] when the payloads are not those of this entry.
-    pub fn cut(self, payloads: &Bytes) -> Result<Vec<CutEntry>, BlockError> {
+    /// [`BlockError`] if the payloads do not belong to this entry.
+    pub fn extract(self, payloads: &Bytes) -> Result<Vec<ExtractedEntry>, BlockError> {
         let mut spans = Vec::with_capacity(self.blocks.len());
         for (topic, first, block) in self.blocks {
             let slot = block.origin.as_ref().map_or(0, |origin| origin.slot);
@@ -45,7 +46,7 @@ impl SourceEntry {
         spans.sort_by_key(|(span, topic, first, _)| (span.start, *topic, *first));
         let mut parts: Vec<Part> = Vec::new();
         for (span, topic, first, block) in spans {
-            // Where one begins after the end of all before it, nothing is shared with them.
+            // A span that starts after the end of all earlier spans shares nothing with them, and begins a new part.
             if parts.last().is_none_or(|part| span.start >= part.end()) {
                 parts.push(Part::default());
             }
@@ -53,54 +54,55 @@ impl SourceEntry {
                 part.add(span, (topic, first, block));
             }
         }
-        Ok(parts.into_iter().map(|part| part.cut(payloads)).collect())
+        Ok(parts.into_iter().map(|part| part.extract(payloads)).collect())
     }
 
-    /// As [`SourceEntry::cut`], for an entry whose payloads are lost. The copy has `placeholder` for each message.
+    /// Like [`SourceEntry::extract`], for an entry whose payloads are lost. Each message is replaced by `placeholder`.
     #[must_use]
-    pub fn cut_lost(self, placeholder: &[u8]) -> Vec<CutEntry> {
-        let cut = |(topic, first, block): (TopicId, u64, Block)| {
+    pub fn extract_lost(self, placeholder: &[u8]) -> Vec<ExtractedEntry> {
+        let extract_block = |(topic, first, block): (TopicId, u64, Block)| {
             let slot = block.origin.as_ref().map_or(0, |origin| origin.slot);
             let payloads = fragment(&vec![placeholder; slot as usize + block.count as usize]);
             let blocks = vec![(topic, first, Block { fragment: 0, ..block })];
-            Part { kept: Some(0..payloads.len()), blocks }.cut(&payloads)
+            Part { range: Some(0..payloads.len()), blocks }.extract(&payloads)
         };
-        self.blocks.into_iter().map(cut).collect()
+        self.blocks.into_iter().map(extract_block).collect()
     }
 }
 
+/// Blocks whose fragments overlap, and which are therefore extracted together.
 #[derive(Default)]
 struct Part {
-    /// What is kept of the entry's payloads: ascending, without gaps.
-    kept: Option<Range<usize>>,
+    /// The byte range of the entry's payloads that the blocks cover.
+    range: Option<Range<usize>>,
     blocks: Vec<(TopicId, u64, Block)>,
 }
 
 impl Part {
     fn end(&self) -> usize {
-        self.kept.as_ref().map_or(0, |kept| kept.end)
+        self.range.as_ref().map_or(0, |range| range.end)
     }
 
     fn add(&mut self, span: Range<usize>, block: (TopicId, u64, Block)) {
-        let kept = self.kept.get_or_insert_with(|| span.clone());
-        kept.end = kept.end.max(span.end);
+        let range = self.range.get_or_insert_with(|| span.clone());
+        range.end = range.end.max(span.end);
         self.blocks.push(block);
     }
 
-    fn cut(self, payloads: &Bytes) -> CutEntry {
-        let kept = self.kept.unwrap_or_default();
-        let begin = u32::try_from(kept.start).unwrap_or(u32::MAX);
+    fn extract(self, payloads: &Bytes) -> ExtractedEntry {
+        let range = self.range.unwrap_or_default();
+        let begin = u32::try_from(range.start).unwrap_or(u32::MAX);
         let row = |(topic, first, block): (TopicId, u64, Block)| {
             let fragment = block.fragment.saturating_sub(begin);
             let key = RowKey::Block(topic, first);
-            CopiedRow { key: key.encode(), value: rows::block::encode(&placed(block, 0, fragment, 0)) }
+            EncodedRow { key: key.encode(), value: encode_row(&with_location(block, 0, fragment, 0)) }
         };
-        let payload = BytesMut::from(&payloads[kept]).freeze();
-        CutEntry { rows: self.blocks.into_iter().map(row).collect(), payload }
+        let payload = BytesMut::from(&payloads[range]).freeze();
+        ExtractedEntry { rows: self.blocks.into_iter().map(row).collect(), payload }
     }
 }
 
-/// A block in an entry. In the copy none says which.
-pub(super) fn placed(block: Block, index: u64, fragment: u32, entry_bytes: u32) -> Block {
+/// Returns the block with a different location in the log. In a backup, `index` and `entry_bytes` are 0.
+pub(super) fn with_location(block: Block, index: u64, fragment: u32, entry_bytes: u32) -> Block {
     Block { index, fragment, entry_bytes, ..block }
 }

@@ -1,18 +1,20 @@
-//! The hash of what a shard holds.
+//! The hash of a shard's content, which verifies that a restore is complete.
+//!
+//! It is a sum over rows, so each restore step can add its own rows and no log entry has to read the whole shard.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Of the rows of a copy, in whatever order they come: the sum of their hashes, 128 bits. Equal where the same is held.
+/// The 128-bit sum of the hashes of a backup's rows. It does not depend on the order of the rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContentHash(u64, u64);
 
 impl ContentHash {
-    /// Bytes of [`Self::to_bytes`].
+    /// Length of the result of [`Self::to_bytes`].
     pub const BYTES: usize = 16;
 
-    /// Adds a row. What separates key and value is that keys say their own length by their first byte.
+    /// Adds a row. Key and value need no separator, because the first byte of a key determines its length.
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
         let mut hasher = Xxh3::new();
         hasher.update(key);
@@ -20,13 +22,13 @@ impl ContentHash {
         *self = Self::from(u128::from(*self).wrapping_add(hasher.digest128()));
     }
 
-    /// As it is stored and sent.
+    /// Encodes the hash for storage and transmission.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         u128::from(self).to_be_bytes()
     }
 
-    /// Reads [`Self::to_bytes`].
+    /// Decodes the result of [`Self::to_bytes`].
     #[must_use]
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         Self::from(u128::from_be_bytes(bytes))
@@ -57,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_of_the_rows_and_not_of_their_order() {
+    fn hash_depends_on_the_rows_but_not_on_their_order() {
         let of = |rows: &[(&[u8], &[u8])]| {
             let mut hash = ContentHash::default();
             rows.iter().for_each(|(key, value)| hash.add(key, value));

@@ -1,19 +1,22 @@
-//! What a shard is copied by, and made again of.
+//! Backup and restore of a shard.
 //!
-//! A copy is the rows of one state in which nobody is attached: what consumers hold is ready again, sessions are left out save
-//! those of producers, and nothing says in which entries of the log the messages are. So two shards have the same copy when they
-//! hold the same, whatever their logs, nodes and consumers are, and a copy that was restored is copied again as it was.
+//! A backup contains the rows of the shard's state with all consumers detached: leased messages are requeued, only the
+//! sessions of producers are included, and blocks do not refer to log entries. Two shards with the same content
+//! therefore produce the same backup, whatever their logs, nodes and consumers are. Backing up a restored shard
+//! reproduces the original backup.
 //!
-//! Of each row there is a hash, and the sum of all is the copy's ([`ContentHash`]): the shard that is copied adds it up from its
-//! rows, and the shard that is restored from those that it has taken in and gives back alike.
+//! The [`ContentHash`] of a backup is the sum of the hashes of its rows. The source shard computes it from its rows,
+//! and the restored shard from the rows that it has loaded and can encode identically.
 
 mod entry;
 mod hash;
 mod restore;
 mod rows;
 
-pub use entry::{CutEntry, SourceEntry};
+pub use entry::{ExtractedEntry, SourceEntry};
 pub use hash::ContentHash;
-pub use restore::{CopiedEntry, CopiedRow, CopyHead, NamespaceRestore, Restore, RestoreStep, RestoreToken};
-pub(crate) use restore::{Restoring, closed};
-pub use rows::ShardCopy;
+pub(crate) use restore::RestoreProgress;
+pub use restore::{
+    EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreStep, RestoreToken, ShardHeader,
+};
+pub use rows::ShardBackup;

@@ -1,126 +1,128 @@
-//! Making a shard of a copy, step by step, in as many entries as it takes.
+//! Restores a shard from a backup, in as many steps (and log entries) as necessary.
 //!
-//! The steps of one restore are numbered, so that one that comes again changes nothing. Until the last of them the shard is
-//! *filling*: what is derived of its rows is not there, nothing is scheduled, and it takes no other operation. Its namespace is
-//! closed in group 0 all the time, and group 0 alone says when it is open, for all of its shards at once.
+//! The steps are numbered, so a retry changes nothing. Until the last step the shard has no derived indexes and no
+//! timers, and refuses most other operations. Its namespace stays closed in the system group throughout. Only the
+//! system group opens the namespace, for all of its shards at once.
 
 use super::ContentHash;
-use super::entry::placed;
-use super::rows::hashed;
-use crate::applied::{Answer, Reply};
+use super::entry::with_location;
+use super::rows::hashed_form;
 use crate::codec;
-use crate::commands::invalid;
 use crate::machine::Machine;
 use crate::op::Op;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{OpError, RestoreError};
 use crate::rows::{self, LoadError, RowKey};
-use crate::sessions::{Party, Session};
-use crate::shard::{Context, Shard};
-use quorate_types::{
-    Millis, NamespaceId, NamespaceName, Reason, Refusal, SessionId, ShardPlace, TopicId, probe,
-};
+use crate::sessions::{Session, SessionKind};
+use crate::shard::{Block, Context, Shard};
+use quorate_types::{Millis, NamespaceId, NamespaceName, SessionId, ShardPlace, TopicId, simulation};
 use serde::{Deserialize, Serialize};
-use std::fmt::Display;
 use std::time::Duration;
 
-/// What tells one restore from all others: drawn at random.
+/// A random id that distinguishes one restore from all others.
 pub type RestoreToken = [u8; 16];
 
-/// What a producer cannot end before its restore has: counted from when it was taken in.
-const PRODUCERS_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Added to the last activity time of a restored producer, so that it does not expire before the restore has finished.
+const PRODUCER_GRACE_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Rows of one step, so that an entry stays bounded (DESIGN §6.8).
+/// The most rows in one step, which bounds the work of a log entry.
 const ROWS_MAX: usize = 10_000;
 
-/// A step of a restore, on one shard. Answer: [`Answer::Restored`].
+/// One step of a restore on one shard. Answer: [`Answer::Restored`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// Which restore.
+    /// The restore that this step belongs to.
     pub token: RestoreToken,
-    /// Which step of it on this shard, from 0. One that was done is answered and not done again; one too many is refused.
+    /// The number of the step on this shard, from 0. A step that was already applied is answered but not applied again.
+    /// A step that skips a number is refused.
     pub number: u64,
-    /// What to do.
+    /// The content of the step.
     pub step: RestoreStep,
 }
 
-/// What a step does.
+/// The content of one restore step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStep {
-    /// The first: the shard, which is empty, begins to fill.
-    Begin(CopyHead),
-    /// Takes rows in, save those of blocks.
-    Rows(Vec<CopiedRow>),
-    /// Takes blocks in, whose payloads are parts of the entry's block, as fragments, in order.
-    Blocks(Vec<CopiedEntry>),
-    /// The last: the shard is whole, and works.
+    /// The first step, which starts the restore. The shard must be empty.
+    Begin(ShardHeader),
+    /// Loads rows other than those of blocks.
+    Rows(Vec<EncodedRow>),
+    /// Loads block rows. The log entry's block contains their payloads, in the same order.
+    Blocks(Vec<RestoreEntry>),
+    /// The last step, which checks the rows and makes the shard operational.
     End,
 }
 
-/// What is to be known of a copy first.
+/// The data that a shard needs before it can load the rows of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyHead {
-    /// Which one of its namespace's shards it is of.
+pub struct ShardHeader {
+    /// The index of the source shard among the shards of its namespace.
     pub place: ShardPlace,
-    /// Log time when it was made: time goes on from there.
+    /// The log time of the backup. The restored shard's log time is advanced to at least this value.
     pub now: Millis,
-    /// The last id that a topic had,
+    /// The last topic id that was assigned.
     pub last_topic: u64,
-    /// a subscription,
+    /// The last subscription id that was assigned.
     pub last_subscription: u64,
-    /// and the last number of a binding.
+    /// The last binding number that was assigned.
     pub last_binding: u64,
-    /// How many producers it has.
+    /// Number of producers in the backup.
     pub producers: u64,
 }
 
-/// A row of a copy.
+/// A row of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiedRow {
-    /// Its key.
+pub struct EncodedRow {
+    /// The encoded key.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The encoded value.
     pub value: Vec<u8>,
 }
 
-/// Blocks of topics that are parts of one piece of payload.
+/// Topic blocks that share one contiguous piece of payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiedEntry {
+pub struct RestoreEntry {
     /// The rows of the blocks.
-    pub rows: Vec<CopiedRow>,
-    /// Length of the piece.
+    pub rows: Vec<EncodedRow>,
+    /// Length of the payload, in bytes.
     pub fragment_bytes: u32,
 }
 
-/// What group 0 does for a restore.
+/// The operations of the system group for a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NamespaceRestore {
-    /// Creates a namespace that is closed until its restore ends. There already by this restore: done. One that is there
-    /// otherwise is deleted first, which the proposer has closed as if for that. Answer: [`Answer::NamespaceCreated`].
+    /// Creates a namespace that stays closed until its restore is complete. Does nothing if this restore has already
+    /// created it. Answer: [`Answer::NamespaceCreated`].
+    ///
+    /// An existing namespace with this name is deleted first. The proposer must have closed its shards, as for a
+    /// deletion.
     Begin {
-        /// Its name.
+        /// The name of the namespace.
         namespace: NamespaceName,
-        /// How many groups.
+        /// The number of shards.
         shards: u32,
-        /// By which restore.
+        /// The restore that creates the namespace.
         token: RestoreToken,
-        /// The one that is there, empty and closed at that revision.
-        emptied: Option<(NamespaceId, u64)>,
+        /// The id of the existing, empty namespace to replace, and the revision at which its shards were closed.
+        replaces: Option<(NamespaceId, u64)>,
     },
-    /// All of its shards are whole: it is opened.
+    /// Opens the namespace after all of its shards have been restored.
     Open {
-        /// Which one.
+        /// The namespace to open.
         id: NamespaceId,
-        /// By which restore.
+        /// The restore that created the namespace.
         token: RestoreToken,
     },
-    /// The restore is given up: the namespace goes, with all that its shards have. `default` is created anew.
-    GiveUp {
-        /// Which one.
+    /// Aborts the restore and deletes the namespace with all of its data. The `default` namespace is created again,
+    /// empty.
+    Abort {
+        /// The namespace that is being restored.
         id: NamespaceId,
     },
 }
 
 impl Restore {
-    /// Length of its part of the block.
+    /// Number of bytes of the entry's block that belong to this step.
     pub(crate) fn fragment_bytes(&self) -> u64 {
         match &self.step {
             RestoreStep::Blocks(entries) => entries.iter().map(|entry| u64::from(entry.fragment_bytes)).sum(),
@@ -128,16 +130,16 @@ impl Restore {
         }
     }
 
-    /// Bytes that it has in memory, about.
+    /// The approximate memory of the step, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let rows = |rows: &[CopiedRow]| {
-            rows.iter().map(|row| size_of::<CopiedRow>() + row.key.len() + row.value.len()).sum::<usize>()
+        let rows = |rows: &[EncodedRow]| {
+            rows.iter().map(|row| size_of::<EncodedRow>() + row.key.len() + row.value.len()).sum::<usize>()
         };
         size_of::<Self>()
             + match &self.step {
                 RestoreStep::Rows(all) => rows(all),
                 RestoreStep::Blocks(entries) => {
-                    entries.iter().map(|entry| size_of::<CopiedEntry>() + rows(&entry.rows)).sum()
+                    entries.iter().map(|entry| size_of::<RestoreEntry>() + rows(&entry.rows)).sum()
                 }
                 RestoreStep::Begin(_) | RestoreStep::End => 0,
             }
@@ -152,218 +154,225 @@ impl Restore {
     }
 }
 
-/// How far a restore has come on a shard.
+/// The progress of a restore on one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Restoring {
+pub(crate) struct RestoreProgress {
     pub(crate) token: RestoreToken,
     /// The number of the next step.
     pub(crate) next: u64,
-    /// The sessions behind this one are those of the copy's producers.
+    /// The last session id before the restore. The restored producers receive the ids that follow it.
     pub(crate) sessions_after: u64,
     pub(crate) producers: u64,
-    /// Of what was taken in.
+    /// The hash of the rows that have been loaded so far.
     pub(crate) hash: ContentHash,
-    pub(crate) is_whole: bool,
-    /// Its rows do not make a shard: nothing but a delete of its namespace goes on from here.
-    pub(crate) is_broken: bool,
+    pub(crate) is_complete: bool,
+    /// Whether a step had invalid or inconsistent rows. The only way forward is to delete the namespace.
+    pub(crate) is_failed: bool,
 }
 
 impl Machine {
-    /// `fragment`: byte position of the first piece of payload in the entry's block.
+    /// Applies one step of a restore. `fragment` is the byte position of the step's payloads in the entry's block.
     pub(crate) fn restore(
         &mut self,
         restore: &Restore,
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let known = self.shard_only()?.restoring;
-        match (&restore.step, known) {
+        let progress = self.require_shard()?.restoring;
+        match (&restore.step, progress) {
             (_, Some(known)) if known.token != restore.token => {
-                return Err(refused("it is restored from another copy"));
+                return Err(RestoreError::OtherBackup.into());
             }
-            (_, Some(known)) if known.is_broken => return Err(refused("its rows do not make a shard")),
+            (_, Some(known)) if known.is_failed => {
+                return Err(RestoreError::Inconsistent.into());
+            }
             (_, Some(known)) if restore.number < known.next => return Ok(known.answer()),
             (RestoreStep::Begin(head), None) if restore.number == 0 => {
                 self.begin_restore(restore.token, head, ctx)?
             }
-            (_, Some(known)) if restore.number == known.next && !known.is_whole => {
+            (_, Some(known)) if restore.number == known.next && !known.is_complete => {
                 if restore.rows() > ROWS_MAX {
-                    return Err(refused(format_args!("a step has more than {ROWS_MAX} rows")));
+                    return Err(RestoreError::StepTooLarge { max: ROWS_MAX }.into());
                 }
-                match &restore.step {
-                    RestoreStep::Begin(_) => return Err(refused("it has begun")),
-                    RestoreStep::Rows(rows) => rows.iter().try_for_each(|row| self.take_row(row, ctx))?,
-                    RestoreStep::Blocks(entries) => self.take_blocks(entries, fragment, ctx)?,
-                    RestoreStep::End => self.end_restore(ctx)?,
-                }
+                let loaded = match &restore.step {
+                    RestoreStep::Begin(_) => return Err(RestoreError::AlreadyBegun.into()),
+                    RestoreStep::Rows(rows) => rows.iter().try_for_each(|row| self.restore_row(row, ctx)),
+                    RestoreStep::Blocks(entries) => self.restore_blocks(entries, fragment, ctx),
+                    RestoreStep::End => self.end_restore(ctx),
+                };
+                loaded.inspect_err(|_| self.fail_restore(ctx))?;
             }
-            _ => return Err(refused(format_args!("step {} is not the next one", restore.number))),
+            _ => return Err(RestoreError::StepOutOfOrder(restore.number).into()),
         }
-        let shard = self.shard_only()?;
-        let restoring = shard.restoring.as_mut().ok_or_else(|| refused("it has not begun"))?;
+        let shard = self.require_shard()?;
+        let restoring = shard.restoring.as_mut().ok_or(RestoreError::NotBegun)?;
         restoring.next = restore.number.saturating_add(1);
         ctx.touch(RowKey::Restore);
         Ok(restoring.answer())
     }
 
+    /// Makes the shard refuse all further steps. A step that fails may already have loaded some of its rows.
+    fn fail_restore(&mut self, ctx: &mut Context<'_>) {
+        if let Some(restoring) = self.shard_mut().and_then(|shard| shard.restoring.as_mut()) {
+            restoring.is_failed = true;
+            ctx.touch(RowKey::Restore);
+        }
+    }
+
     fn begin_restore(
         &mut self,
         token: RestoreToken,
-        head: &CopyHead,
+        head: &ShardHeader,
         ctx: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), OpError> {
         if head.producers > u64::from(ctx.limits.producers_max) {
-            return Err(refused("it has more producers than a shard may have"));
+            return Err(RestoreError::TooManyProducers.into());
         }
         let numbers = [head.now.get(), head.last_topic, head.last_subscription, head.last_binding];
-        codec::counted(&numbers).map_err(refused)?;
+        codec::check_counters(&numbers).map_err(|_| RestoreError::CounterTooLarge)?;
         let sessions_after = self.sessions.last_id;
-        let shard = self.shard_only()?;
+        let shard = self.require_shard()?;
         if !shard.topics.is_empty() || !shard.subscriptions.is_empty() {
-            return Err(refused("the shard is not empty"));
+            return Err(RestoreError::ShardNotEmpty.into());
         }
         if shard.place != head.place {
-            return Err(refused("the copy is one of another shard"));
+            return Err(RestoreError::OtherShard.into());
         }
-        (shard.last_topic, shard.last_subscription) = (head.last_topic, head.last_subscription);
+        (shard.last_topic_id, shard.last_subscription_id) = (head.last_topic, head.last_subscription);
         shard.last_binding = head.last_binding;
         let hash = ContentHash::default();
         let producers = head.producers;
-        shard.restoring = Some(Restoring {
+        shard.restoring = Some(RestoreProgress {
             token,
             next: 0,
             sessions_after,
             producers,
             hash,
-            is_whole: false,
-            is_broken: false,
+            is_complete: false,
+            is_failed: false,
         });
         self.sessions.last_id = sessions_after.saturating_add(producers);
-        self.set_now(head.now);
+        self.advance_time_to(head.now);
         ctx.touch(RowKey::Meta);
         Ok(())
     }
 
-    fn take_row(&mut self, row: &CopiedRow, ctx: &mut Context<'_>) -> Result<(), Refusal> {
-        let key = RowKey::decode(&row.key).ok_or_else(|| refused(LoadError::Key(row.key.clone())))?;
-        let here = match key {
-            RowKey::Session(number) => self.take_producer(number, &row.value, ctx.now)?,
-            RowKey::Answers(number, first) => {
-                let here = RowKey::Answers(self.session_here(number)?, first);
-                self.take_known(here, &row.value)?;
-                here
+    fn restore_row(&mut self, row: &EncodedRow, ctx: &mut Context<'_>) -> Result<(), OpError> {
+        let key = RowKey::decode(&row.key).ok_or_else(|| unreadable_row(row.key.clone()))?;
+        let local_key = match key {
+            RowKey::Session(number) => self.restore_producer(number, &row.value, ctx.now)?,
+            RowKey::ReplyPage(number, first) => {
+                let local_key = RowKey::ReplyPage(self.local_session_id(number)?, first);
+                self.restore_row_verbatim(local_key, &row.value)?;
+                local_key
             }
             RowKey::Topic(_)
             | RowKey::Binding(..)
             | RowKey::TopicBinding(..)
-            | RowKey::CatchUp(..)
+            | RowKey::Backfill(..)
             | RowKey::MessageIds(..)
-            | RowKey::Newest(..)
-            | RowKey::Times(..)
-            | RowKey::Stale(..)
+            | RowKey::KeyIndex(..)
+            | RowKey::Timestamps(..)
+            | RowKey::Superseded(..)
             | RowKey::Subscription(_)
-            | RowKey::Page(..)
+            | RowKey::MessagePage(..)
             | RowKey::DeadLetters(..)
             | RowKey::Mark(..) => {
-                self.take_known(key, &row.value)?;
+                self.restore_row_verbatim(key, &row.value)?;
                 key
             }
-            _ => return Err(refused(LoadError::Key(row.key.clone()))),
+            _ => return Err(unreadable_row(row.key.clone())),
         };
-        ctx.touch(here);
+        ctx.touch(local_key);
         self.add_to_hash(&row.key, &row.value)
     }
 
-    /// Takes a row as it is, which must be new and give itself back.
-    fn take_known(&mut self, key: RowKey, value: &[u8]) -> Result<(), Refusal> {
+    /// Loads a row unchanged. The row must not exist yet, and encoding the loaded state must reproduce the same bytes.
+    fn restore_row_verbatim(&mut self, key: RowKey, value: &[u8]) -> Result<(), OpError> {
         if self.row(key).is_some() {
-            return Err(refused(LoadError::contradiction(key)));
+            return Err(conflicting_row(key));
         }
-        self.load_row(key, value).map_err(refused)?;
+        self.load_row(key, value).map_err(|error| load_failed(key, &error))?;
         match self.row(key) {
             Some(back) if back == value => Ok(()),
-            _ => Err(refused(LoadError::contradiction(key))),
+            _ => Err(conflicting_row(key)),
         }
     }
 
-    /// It goes on under a session of this shard, and does not end before the restore has.
-    fn take_producer(&mut self, number: SessionId, value: &[u8], now: Millis) -> Result<RowKey, Refusal> {
-        let id = self.session_here(number)?;
+    /// Loads a producer under a new session id of this shard, and keeps it from expiring during the restore.
+    fn restore_producer(&mut self, number: SessionId, value: &[u8], now: Millis) -> Result<RowKey, OpError> {
+        let id = self.local_session_id(number)?;
         let key = RowKey::Session(number);
-        let session =
-            rows::session::decode(value).map_err(|source| refused(LoadError::value(key, source)))?;
-        let producer = session.producer().filter(|p| p.began == number && p.former.is_none());
-        let producer = producer.ok_or_else(|| refused(LoadError::contradiction(key)))?;
+        let session = rows::session::decode(value).map_err(|_| unreadable_row(key.encode()))?;
+        let producer = session.producer().filter(|p| p.first_session == number && p.previous.is_none());
+        let producer = producer.ok_or_else(|| conflicting_row(key))?;
         if self.sessions.get(id).is_some() || self.sessions.producer(&producer.name).is_some() {
-            return Err(refused(LoadError::contradiction(key)));
+            return Err(conflicting_row(key));
         }
-        let party = Party::Producer(Box::new(producer.numbered(id)));
-        self.sessions.insert(id, Session { party, seen: now.after(PRODUCERS_KEPT), ..session });
+        let kind = SessionKind::Producer(Box::new(producer.with_first_session(id)));
+        self.sessions.insert(id, Session { kind, last_active: now.after(PRODUCER_GRACE_PERIOD), ..session });
         Ok(RowKey::Session(id))
     }
 
-    fn session_here(&mut self, number: SessionId) -> Result<SessionId, Refusal> {
-        let restoring = self.shard_only()?.restoring;
-        let there = restoring.filter(|restoring| (1..=restoring.producers).contains(&number.get()));
-        let there = there.ok_or_else(|| refused("it has more producers than it says"))?;
-        Ok(SessionId::new(there.sessions_after.saturating_add(number.get())))
+    /// The session id on this shard for the producer with this number in the backup.
+    fn local_session_id(&mut self, number: SessionId) -> Result<SessionId, OpError> {
+        let restoring = self.require_shard()?.restoring;
+        let progress = restoring.filter(|restoring| (1..=restoring.producers).contains(&number.get()));
+        let progress = progress.ok_or(RestoreError::UndeclaredProducer)?;
+        Ok(SessionId::new(progress.sessions_after.saturating_add(number.get())))
     }
 
-    fn take_blocks(
+    fn restore_blocks(
         &mut self,
-        entries: &[CopiedEntry],
+        entries: &[RestoreEntry],
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
-        let mut at = fragment.ok_or_else(|| refused("the payloads do not make up the entry's block"))?;
+    ) -> Result<(), OpError> {
+        let mut at = fragment.ok_or(RestoreError::FragmentMismatch)?;
         for entry in entries {
             for row in &entry.rows {
-                let key = RowKey::decode(&row.key).ok_or_else(|| refused(LoadError::Key(row.key.clone())))?;
+                let key = RowKey::decode(&row.key).ok_or_else(|| unreadable_row(row.key.clone()))?;
                 let RowKey::Block(topic, first) = key else {
-                    return Err(refused(LoadError::Key(row.key.clone())));
+                    return Err(unreadable_row(row.key.clone()));
                 };
-                let hashed = self.shard_only()?.take_block((topic, first), &row.value, (at, entry), ctx)?;
+                let hashed =
+                    self.require_shard()?.restore_block((topic, first), &row.value, (at, entry), ctx)?;
                 self.add_to_hash(&row.key, &hashed)?;
             }
-            // All of them lie within the block: that they make it up was checked for the entry.
+            // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             at = at.saturating_add(entry.fragment_bytes);
         }
         Ok(())
     }
 
-    fn add_to_hash(&mut self, key: &[u8], value: &[u8]) -> Result<(), Refusal> {
-        if let Some(restoring) = &mut self.shard_only()?.restoring {
+    fn add_to_hash(&mut self, key: &[u8], value: &[u8]) -> Result<(), OpError> {
+        if let Some(restoring) = &mut self.require_shard()?.restoring {
             restoring.hash.add(key, value);
         }
         Ok(())
     }
 
-    fn end_restore(&mut self, ctx: &mut Context<'_>) -> Result<(), Refusal> {
-        let shard = self.shard_only()?;
-        let loaded = shard.loaded(|_| false);
+    fn end_restore(&mut self, ctx: &mut Context<'_>) -> Result<(), OpError> {
+        let shard = self.require_shard()?;
+        shard.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
         let Some(restoring) = &mut shard.restoring else { return Ok(()) };
-        if let Err(error) = loaded {
-            restoring.is_broken = true;
-            ctx.touch(RowKey::Restore);
-            return Err(refused(error));
-        }
-        restoring.is_whole = true;
+        restoring.is_complete = true;
         let first = restoring.sessions_after.saturating_add(1);
         let end = first.saturating_add(restoring.producers);
         for id in (first..end).map(SessionId::new) {
-            self.sessions.see(id, ctx.now, ctx.dirty);
+            self.sessions.renew(id, ctx.now, ctx.dirty);
         }
-        probe::sometimes("shard restored");
+        simulation::reached("shard restored");
         Ok(())
     }
 }
 
 impl Op {
-    /// Whether a shard takes it though a restore goes on there.
-    pub(crate) fn is_taken_while_filling(&self) -> bool {
+    /// Whether a shard accepts this operation while it is being restored.
+    pub(crate) fn is_allowed_during_restore(&self) -> bool {
         matches!(
             self,
-            Self::Hello { .. }
+            Self::OpenNodeSession { .. }
                 | Self::OpenSession { .. }
                 | Self::CloseSession { .. }
                 | Self::ExpireNode { .. }
@@ -376,57 +385,64 @@ impl Op {
 }
 
 impl Shard {
-    /// Whether a restore has begun here and not ended.
+    /// Whether a restore has started on this shard and is not complete.
     #[must_use]
-    pub fn is_filling(&self) -> bool {
-        self.restoring.is_some_and(|restoring| !restoring.is_whole)
+    pub fn is_restoring(&self) -> bool {
+        self.restoring.is_some_and(|restoring| !restoring.is_complete)
     }
 
-    /// What was restored here by that restore; `None` when that has not ended, or is not known.
+    /// The hash of the rows that the restore `token` loaded. `None` if that restore is incomplete or did not run on
+    /// this shard.
     #[must_use]
-    pub fn restored_by(&self, token: &RestoreToken) -> Option<ContentHash> {
-        self.restoring.filter(|r| r.is_whole && r.token == *token).map(|restoring| restoring.hash)
+    pub fn restored_hash(&self, token: &RestoreToken) -> Option<ContentHash> {
+        self.restoring.filter(|r| r.is_complete && r.token == *token).map(|restoring| restoring.hash)
     }
 
-    /// A block of a topic whose piece of payload begins at byte `at` of this entry. Answers its row as it counts in the hash.
-    fn take_block(
+    /// Loads a topic block whose payload starts at byte `at` of the current entry's block. Returns the form of its row
+    /// that is hashed.
+    fn restore_block(
         &mut self,
         (topic, first): (TopicId, u64),
         value: &[u8],
-        (at, entry): (u32, &CopiedEntry),
+        (at, entry): (u32, &RestoreEntry),
         ctx: &mut Context<'_>,
-    ) -> Result<Vec<u8>, Refusal> {
+    ) -> Result<Vec<u8>, OpError> {
         let key = RowKey::Block(topic, first);
-        let block = rows::block::decode(value).map_err(|source| refused(LoadError::value(key, source)))?;
-        // A reference has its share of what was published, which is no part of the payload by itself.
+        let block: Block = rows::decode(key, value).map_err(|error| load_failed(key, &error))?;
+        // The size of a block that refers to another topic's block is only a share of the original publish, and not a
+        // byte range of the payload.
         let bytes = if block.origin.is_some() { 0 } else { block.bytes };
         let fits = block.fragment.checked_add(bytes).is_some_and(|end| end <= entry.fragment_bytes);
         if !fits || entry.fragment_bytes == 0 {
-            return Err(refused(LoadError::contradiction(key)));
+            return Err(conflicting_row(key));
         }
-        let hashed = hashed(&block);
+        let hashed = hashed_form(&block);
         let fragment = at.saturating_add(block.fragment);
-        self.load_block(key, (topic, first), placed(block, ctx.id.index, fragment, ctx.block_bytes))
-            .map_err(refused)?;
+        self.load_block(key, (topic, first), with_location(block, ctx.id.index, fragment, ctx.block_bytes))
+            .map_err(|error| load_failed(key, &error))?;
         ctx.touch(key);
         Ok(hashed)
     }
 }
 
-impl Restoring {
-    fn answer(&self) -> Answer {
-        Answer::Restored { next: self.next, hash: self.hash }
+fn unreadable_row(key: Vec<u8>) -> OpError {
+    RestoreError::UnreadableRow(key).into()
+}
+
+fn conflicting_row(key: RowKey) -> OpError {
+    RestoreError::ConflictingRow(key.encode()).into()
+}
+
+/// Keeps only the kind of a [`LoadError`], because its text must not become replicated state.
+fn load_failed(key: RowKey, error: &LoadError) -> OpError {
+    match error {
+        LoadError::Value { .. } => unreadable_row(key.encode()),
+        _ => conflicting_row(key),
     }
 }
 
-fn refused(why: impl Display) -> Refusal {
-    invalid(format!("the namespace cannot be restored: {why}; delete it"))
-}
-
-/// What a shard says to everything else while it fills.
-pub(crate) fn closed() -> Refusal {
-    Refusal::new(
-        Reason::NamespaceRestoring,
-        "the namespace is being restored: it is open when all of it is there",
-    )
+impl RestoreProgress {
+    fn answer(&self) -> Answer {
+        Answer::Restored { next: self.next, hash: self.hash }
+    }
 }

@@ -1,110 +1,120 @@
-//! The rows of a copy, made of a shard that was frozen.
+//! Creates the rows of a backup from a frozen image of a shard.
 
-use super::entry::placed;
-use super::{ContentHash, CopiedRow, CopyHead, SourceEntry};
-use crate::changes::Changes;
+use super::entry::with_location;
+use super::{ContentHash, EncodedRow, ShardHeader, SourceEntry};
+use crate::codec::encode_row;
 use crate::machine::Machine;
+use crate::rows::dirty::DirtyRows;
 use crate::rows::{self, RowKey};
-use crate::sessions::{Party, Session};
+use crate::sessions::{Session, SessionKind};
 use crate::shard::{Block, Context};
 use quorate_types::{LogId, Millis, SessionId, TopicId};
 use std::collections::BTreeMap;
 
-/// What a shard holds, save the payloads of its messages. It is restored in the order of these fields.
+/// The content of a shard, except for the message payloads. A restore loads the fields in this order.
 #[derive(Clone, Debug)]
-pub struct ShardCopy {
-    /// The entry after which it was so.
+pub struct ShardBackup {
+    /// The last log entry that the backup includes.
     pub at: LogId,
-    /// What comes first.
-    pub head: CopyHead,
-    /// Topics, subscriptions, producers and what belongs to them, in the order of their keys.
-    pub rows: Vec<CopiedRow>,
-    /// The entries whose payloads are needed, in their order.
+    /// The data for the first step of a restore.
+    pub head: ShardHeader,
+    /// The rows of topics, subscriptions, producers and their dependent rows, in key order.
+    pub rows: Vec<EncodedRow>,
+    /// The log entries whose payloads are needed, in log order.
     pub entries: Vec<SourceEntry>,
-    /// What is said of messages in their blocks: which are the newest of their key, and when they were stored where blocks were
-    /// gathered.
-    pub last: Vec<CopiedRow>,
-    /// Of all of it.
+    /// Rows that describe blocks, and so must be restored after them: the key index, the timestamps of merged blocks,
+    /// and which blocks have superseded messages.
+    pub trailing_rows: Vec<EncodedRow>,
+    /// The hash of all rows.
     pub hash: ContentHash,
 }
 
 impl Machine {
-    /// The copy of this shard; `None` for group 0, while something is restored here, and before the first entry.
+    /// Converts this shard into a backup. Returns `None` for the system group, during a restore, and before the first
+    /// log entry.
     ///
-    /// What consumers hold is ready again, with the attempts that it has had. Takes time and memory with the number of rows: it
-    /// is for a machine that was loaded from a frozen image, not for a replica's own.
+    /// Leased messages are requeued and keep their attempt counts. Time and memory grow with the number of rows, so
+    /// call this on a state machine that was loaded from a frozen image, not on a live replica.
     #[must_use]
-    pub fn into_copy(mut self) -> Option<ShardCopy> {
+    pub fn into_backup(mut self) -> Option<ShardBackup> {
         let at = self.applied()?;
         let now = self.now();
         let producers = self.numbered_producers();
-        let (limits, mut dirty) = (self.limits().clone(), Changes::default());
-        let shard = self.shard_mut().filter(|shard| !shard.is_filling())?;
-        shard.let_go(&mut Context::new(at, now, &limits, &mut dirty));
-        let head = CopyHead {
+        let (limits, mut dirty) = (self.limits().clone(), DirtyRows::default());
+        let shard = self.shard_mut().filter(|shard| !shard.is_restoring())?;
+        shard.detach_all_consumers(&mut Context::new(at, now, &limits, &mut dirty));
+        let head = ShardHeader {
             place: shard.place,
             now,
-            last_topic: shard.last_topic,
-            last_subscription: shard.last_subscription,
+            last_topic: shard.last_topic_id,
+            last_subscription: shard.last_subscription_id,
             last_binding: shard.last_binding,
             producers: producers.len() as u64,
         };
-        let mut copy =
-            ShardCopy { at, head, rows: vec![], entries: vec![], last: vec![], hash: ContentHash::default() };
+        let mut backup = ShardBackup {
+            at,
+            head,
+            rows: vec![],
+            entries: vec![],
+            trailing_rows: vec![],
+            hash: ContentHash::default(),
+        };
         for (number, session) in producers {
-            copy.add_producer(number, &session);
+            backup.add_producer(number, &session);
         }
         let shard = self.shard()?;
         let mut entries: BTreeMap<u64, Vec<(TopicId, u64, Block)>> = BTreeMap::new();
-        for key in shard.keys() {
+        for key in shard.row_keys() {
             match key {
-                RowKey::Consumer(_) | RowKey::Closing | RowKey::Restore => {}
+                RowKey::Consumer(_) | RowKey::ShardStatus | RowKey::Restore => {}
                 RowKey::Block(topic, first) => {
                     let Some(block) = shard.topics.get(&topic).and_then(|t| t.blocks.get(&first)) else {
                         continue;
                     };
-                    copy.hash.add(&key.encode(), &hashed(block));
+                    backup.hash.add(&key.encode(), &hashed_form(block));
                     entries.entry(block.index).or_default().push((topic, first, block.clone()));
                 }
-                RowKey::Newest(..) | RowKey::Times(..) | RowKey::Stale(..) => {
-                    copy.last.extend(copied(&mut copy.hash, key, shard.row(key)));
+                RowKey::KeyIndex(..) | RowKey::Timestamps(..) | RowKey::Superseded(..) => {
+                    backup.trailing_rows.extend(hash_row(&mut backup.hash, key, shard.row(key)));
                 }
-                _ => copy.rows.extend(copied(&mut copy.hash, key, shard.row(key))),
+                _ => backup.rows.extend(hash_row(&mut backup.hash, key, shard.row(key))),
             }
         }
-        copy.entries = entries.into_iter().map(|(index, blocks)| SourceEntry { index, blocks }).collect();
-        Some(copy)
+        backup.entries = entries.into_iter().map(|(index, blocks)| SourceEntry { index, blocks }).collect();
+        Some(backup)
     }
 
-    /// The producers by name, numbered from 1.
+    /// The sessions of all producers, ordered by name and numbered from 1.
     fn numbered_producers(&self) -> Vec<(SessionId, Session)> {
         let sessions = self.sessions.producers.sessions().filter_map(|id| self.sessions.get(id));
         (1..).map(SessionId::new).zip(sessions.cloned()).collect()
     }
 }
 
-impl ShardCopy {
-    /// Its session is said by its number; that of the shard where it is restored is another one.
+impl ShardBackup {
+    /// Adds the rows of a producer, with `number` in place of its session id. The restored shard assigns a new session
+    /// id.
     fn add_producer(&mut self, number: SessionId, session: &Session) {
         let Some(producer) = session.producer() else { return };
-        let party = Party::Producer(Box::new(producer.numbered(number)));
-        let numbered = Session { party, seen: Millis::default(), ..session.clone() };
+        let kind = SessionKind::Producer(Box::new(producer.with_first_session(number)));
+        let numbered = Session { kind, last_active: Millis::default(), ..session.clone() };
         let key = RowKey::Session(number);
-        self.rows.extend(copied(&mut self.hash, key, Some(rows::session::encode(&numbered))));
-        for (first, page) in session.answers.pages() {
-            let key = RowKey::Answers(number, *first);
-            self.rows.extend(copied(&mut self.hash, key, Some(rows::answers::encode(page))));
+        self.rows.extend(hash_row(&mut self.hash, key, Some(rows::session::encode(&numbered))));
+        for (first, page) in session.replies.pages() {
+            let key = RowKey::ReplyPage(number, *first);
+            self.rows.extend(hash_row(&mut self.hash, key, Some(encode_row(page))));
         }
     }
 }
 
-fn copied(hash: &mut ContentHash, key: RowKey, value: Option<Vec<u8>>) -> Option<CopiedRow> {
+/// Adds a row to the hash and returns it.
+fn hash_row(hash: &mut ContentHash, key: RowKey, value: Option<Vec<u8>>) -> Option<EncodedRow> {
     let (key, value) = (key.encode(), value?);
     hash.add(&key, &value);
-    Some(CopiedRow { key, value })
+    Some(EncodedRow { key, value })
 }
 
-/// A block's row as it counts in the hash: without where it lies.
-pub(super) fn hashed(block: &Block) -> Vec<u8> {
-    rows::block::encode(&placed(block.clone(), 0, 0, 0))
+/// The form of a block's row that is hashed: without its location in the log.
+pub(super) fn hashed_form(block: &Block) -> Vec<u8> {
+    encode_row(&with_location(block.clone(), 0, 0, 0))
 }

@@ -1,13 +1,14 @@
-//! The bytes of a Raft entry: `[version u8][stamp u64][ops_len u32][ops_checksum u32][ops][block]`, numbers little-endian.
+//! The encoding of a Raft log entry: `[version u8][timestamp u64][ops_len u32][ops_checksum u32][ops][block]`. Numbers
+//! are little-endian.
 //!
 //! The block comes last and is never copied: a decoded batch shares the entry's memory.
 //!
-//! The log has a checksum of the whole entry, so decoding does not verify `ops_checksum`. It is for the recovery of a damaged entry, and
-//! tells whether the damage is in the block alone.
+//! The log has a checksum of the entire entry, so decoding does not verify `ops_checksum`. Recovery uses it to find out
+//! whether the damage to an entry is confined to the block.
 
 pub use super::{DecodeError, decode_envelope, decode_reply, encode_envelope, encode_reply};
 
-use crate::batch::{Batch, Envelope};
+use crate::op::batch::{Batch, Envelope};
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::{Millis, Rope};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -15,26 +16,27 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const VERSION: u8 = 2;
 const CHECKSUM_AT: usize = 13;
 const HEADER_BYTES: usize = CHECKSUM_AT + 4;
-/// Operations of one entry: what 4 MiB of envelopes can hold, with room.
+/// The maximum size of the encoded operations of one entry. Well above what a batch of 4 MiB needs.
 const OPS_BYTES_MAX: usize = 64 << 20;
 
 /// Encodes a batch.
 #[must_use]
 pub fn encode(batch: &Batch) -> Bytes {
-    encode_parts(batch.stamp, &batch.ops, &[Rope::from(batch.block.clone())])
+    encode_parts(batch.timestamp, &batch.ops, &[Rope::from(batch.block.clone())])
 }
 
-/// Encodes a batch whose block is still in fragments: here, and nowhere before, they are copied together.
+/// Encodes a batch whose block still consists of separate fragments. This is the first time that the fragments are
+/// copied into one buffer.
 #[must_use]
-pub fn encode_parts(stamp: Millis, ops: &[Envelope], fragments: &[Rope]) -> Bytes {
+pub fn encode_parts(timestamp: Millis, ops: &[Envelope], fragments: &[Rope]) -> Bytes {
     let mut encoded = Vec::with_capacity(64 * ops.len() + 16);
     super::append(&mut encoded, &ops);
     let block: usize = fragments.iter().map(Rope::len).sum();
     let mut out = BytesMut::with_capacity(HEADER_BYTES + encoded.len() + block);
     out.put_u8(VERSION);
-    out.put_u64_le(stamp.get());
+    out.put_u64_le(timestamp.get());
     out.put_u32_le(u32::try_from(encoded.len()).unwrap_or(u32::MAX));
-    out.put_slice(&checksum(stamp, &encoded));
+    out.put_slice(&checksum(timestamp, &encoded));
     out.put_slice(&encoded);
     fragments.iter().flat_map(Rope::parts).for_each(|part| out.put_slice(part));
     out.freeze()
@@ -45,31 +47,31 @@ pub fn encode_parts(stamp: Millis, ops: &[Envelope], fragments: &[Rope]) -> Byte
 /// # Errors
 /// [`DecodeError`] for anything that [`encode`] did not write.
 pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
-    let (stamp, ops_end) = header(&bytes)?;
+    let (timestamp, ops_end) = header(&bytes)?;
     let ops: Vec<Envelope> = super::read(&bytes[HEADER_BYTES..ops_end])?;
-    Ok(Batch { stamp, ops, block: bytes.slice(ops_end..) })
+    Ok(Batch { timestamp, ops, block: bytes.slice(ops_end..) })
 }
 
-/// The stamp alone.
+/// Decodes only the timestamp of an entry.
 ///
 /// # Errors
 /// [`DecodeError`] when the header is malformed.
-pub fn stamp_of(bytes: &Bytes) -> Result<Millis, DecodeError> {
-    header(bytes).map(|(stamp, _)| stamp)
+pub fn timestamp_of(bytes: &Bytes) -> Result<Millis, DecodeError> {
+    header(bytes).map(|(timestamp, _)| timestamp)
 }
 
-/// The block alone, sharing the entry's memory. `None` when the header is malformed.
+/// Returns only the block, which shares the entry's memory. `None` if the header is malformed.
 #[must_use]
 pub fn block_of(bytes: &Bytes) -> Option<Bytes> {
     header(bytes).ok().map(|(_, ops_end)| bytes.slice(ops_end..))
 }
 
-/// A damaged entry with its block replaced by a lost one of the same length (see [`crate::block::is_lost`]). `None` if the stamp or the
-/// operations are damaged.
+/// Returns a copy of a damaged entry in which the block is marked as lost (see [`crate::block::is_lost`]) and keeps its
+/// length. `None` if the timestamp or the operations are damaged.
 #[must_use]
 pub fn with_lost_block(damaged: &[u8]) -> Option<Bytes> {
-    let (stamp, ops_end) = header(damaged).ok()?;
-    (damaged[CHECKSUM_AT..HEADER_BYTES] == checksum(stamp, &damaged[HEADER_BYTES..ops_end])).then(|| {
+    let (timestamp, ops_end) = header(damaged).ok()?;
+    (damaged[CHECKSUM_AT..HEADER_BYTES] == checksum(timestamp, &damaged[HEADER_BYTES..ops_end])).then(|| {
         let mut entry = damaged[..ops_end].to_vec();
         entry.resize(damaged.len(), 0);
         entry.into()
@@ -78,12 +80,16 @@ pub fn with_lost_block(damaged: &[u8]) -> Option<Bytes> {
 
 /// An entry without operations whose block is lost. It replaces an entry that has been applied, and must never be applied itself.
 #[must_use]
-pub fn lost() -> Bytes {
-    encode(&Batch { stamp: Millis::new(0), ops: Vec::new(), block: Bytes::from_static(crate::block::LOST) })
+pub fn lost_placeholder() -> Bytes {
+    encode(&Batch {
+        timestamp: Millis::new(0),
+        ops: Vec::new(),
+        block: Bytes::from_static(crate::block::LOST_PREFIX),
+    })
 }
 
-fn checksum(stamp: Millis, ops: &[u8]) -> [u8; 4] {
-    let [a, b, c, d, ..] = xxh3_64_with_seed(ops, stamp.get()).to_le_bytes();
+fn checksum(timestamp: Millis, ops: &[u8]) -> [u8; 4] {
+    let [a, b, c, d, ..] = xxh3_64_with_seed(ops, timestamp.get()).to_le_bytes();
     [a, b, c, d]
 }
 
@@ -94,14 +100,14 @@ fn header(bytes: &[u8]) -> Result<(Millis, usize), DecodeError> {
     if *version != VERSION {
         return Err(DecodeError::Version { found: *version, known: VERSION });
     }
-    let (stamp, len) = rest.split_at(8);
-    let stamp = u64::from_le_bytes(stamp.try_into().map_err(|_| short())?);
+    let (timestamp, len) = rest.split_at(8);
+    let timestamp = u64::from_le_bytes(timestamp.try_into().map_err(|_| short())?);
     let len = u32::from_le_bytes(len.try_into().map_err(|_| short())?) as usize;
     let end = HEADER_BYTES + len;
     if len > OPS_BYTES_MAX || end > bytes.len() {
         return Err(short());
     }
-    Ok((Millis::new(stamp), end))
+    Ok((Millis::new(timestamp), end))
 }
 
 #[cfg(test)]
@@ -112,49 +118,56 @@ mod tests {
     use quorate_types::Parts;
 
     #[test]
-    fn a_batch_survives_the_round_trip_and_shares_the_block() {
+    fn batch_survives_the_round_trip() {
         let ops = vec![Envelope { origin: Origin::Leader, op: Op::Tick }];
-        let batch = Batch { stamp: Millis::new(77), ops, block: Bytes::from_static(b"block") };
+        let batch = Batch { timestamp: Millis::new(77), ops, block: Bytes::from_static(b"block") };
         let bytes = encode(&batch);
-        assert_eq!(stamp_of(&bytes), Ok(Millis::new(77)));
+        assert_eq!(timestamp_of(&bytes), Ok(Millis::new(77)));
         assert_eq!(block_of(&bytes).as_deref(), Some(&b"block"[..]));
         assert_eq!(decode(bytes), Ok(batch));
     }
 
     #[test]
-    fn operations_of_a_damaged_entry_are_kept_only_if_the_damage_is_in_the_block() {
+    fn unsupported_version_is_reported_as_older_or_newer() {
+        let error = |version| decode(vec![version; HEADER_BYTES].into()).unwrap_err().to_string();
+        assert!(error(VERSION - 1).ends_with("run an older quorate"));
+        assert!(error(VERSION + 1).ends_with("run a newer quorate"));
+    }
+
+    #[test]
+    fn operations_are_recovered_only_if_the_damage_is_in_the_block() {
         let ops = vec![Envelope { origin: Origin::Leader, op: Op::Tick }];
-        let batch = Batch { stamp: Millis::new(77), ops, block: crate::block::fragment(&["message"]) };
-        let (whole, block_len) = (encode(&batch), batch.block.len());
+        let batch = Batch { timestamp: Millis::new(77), ops, block: crate::block::fragment(&["message"]) };
+        let (intact, block_len) = (encode(&batch), batch.block.len());
         let expected = Batch { block: vec![0; block_len].into(), ..batch };
         assert!(crate::block::is_lost(&expected.block));
-        for at in 0..whole.len() {
-            let mut damaged = whole.to_vec();
+        for at in 0..intact.len() {
+            let mut damaged = intact.to_vec();
             damaged[at] ^= 3;
             let kept = with_lost_block(&damaged).map(|bytes| decode(bytes).unwrap());
-            assert_eq!(kept.as_ref(), (at >= whole.len() - block_len).then_some(&expected), "byte {at}");
+            assert_eq!(kept.as_ref(), (at >= intact.len() - block_len).then_some(&expected), "byte {at}");
         }
     }
 
     proptest! {
         #[test]
-        fn a_batch_whose_block_lies_in_parts_is_the_same_entry(
+        fn block_in_parts_encodes_to_the_same_entry(
             sizes in proptest::collection::vec(proptest::collection::vec(0_usize..30, 0..4), 0..4)
         ) {
             let ropes: Vec<Rope> = sizes.iter().map(|sizes| {
-                let mut parts = Parts::apart_from(20);
+                let mut parts = Parts::with_share_threshold(20);
                 sizes.iter().for_each(|size| parts.put(&vec![7; *size].into()));
                 parts.into()
             }).collect();
-            let stamp = Millis::new(77);
+            let timestamp = Millis::new(77);
             let ops = vec![Envelope { origin: Origin::Leader, op: Op::Tick }];
             let block = ropes.iter().flat_map(Rope::parts).flatten().copied().collect::<Vec<_>>().into();
-            let bytes = encode_parts(stamp, &ops, &ropes);
-            prop_assert_eq!(bytes, encode(&Batch { stamp, ops, block }));
+            let bytes = encode_parts(timestamp, &ops, &ropes);
+            prop_assert_eq!(bytes, encode(&Batch { timestamp, ops, block }));
         }
 
         #[test]
-        fn garbage_is_refused_and_never_a_panic(mut bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_cause_a_panic(mut bytes: Vec<u8>) {
             let _ = decode(bytes.clone().into());
             bytes.insert(0, VERSION);
             let _ = decode(bytes.into());

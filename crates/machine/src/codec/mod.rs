@@ -1,4 +1,4 @@
-//! Encodings. bincode is named here and nowhere else in the crate.
+//! The encoding of rows, operations and replies. This is the only module of the crate that uses bincode.
 
 pub mod entry;
 
@@ -8,37 +8,43 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-/// Bytes that are not what this version writes.
+/// An error for bytes that this version cannot decode.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// Written by a newer version.
-    #[error("format version {found} is newer than {known}: run a newer quorate")]
+    /// An older or a newer version wrote the bytes, in a format that this binary does not support.
+    #[error(
+        "format version {found} is not supported (this binary reads version {known}): run {} quorate",
+        if found > known { "a newer" } else { "an older" }
+    )]
     Version {
-        /// As found.
+        /// The format version in the bytes.
         found: u8,
-        /// The newest that is known.
+        /// The format version that this binary supports.
         known: u8,
     },
-    /// Cut short, or not of this shape.
+    /// The bytes are truncated, or do not have the expected format.
     #[error("malformed: {0}")]
     Malformed(String),
 }
 
-/// Version of the encoding of rows. The whole machine's is [`crate::Machine::VERSION`].
+/// The format version of rows. It is separate from the version of the state machine, [`crate::Machine::VERSION`].
 const ROW_VERSION: u8 = 1;
 
-/// Nothing that is stored in one value is larger; a length beyond it is garbage, refused before it is allocated.
+/// No stored value is larger than this. A greater length means corruption, and is refused before any memory is
+/// allocated.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
-/// A million a second come to it after a hundred thousand years.
-const COUNTED_MAX: u64 = 1 << 62;
+/// The highest plausible value of a counter. At a million increments per second, reaching it takes over 100,000 years.
+const COUNTER_MAX: u64 = 1 << 62;
 
 fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
 }
 
-/// Appends the encoding of a value. Only a value over [`VALUE_BYTES_MAX`] could fail, which no row or reply
-/// reaches: it is then left out, and reading it fails.
+/// Appends the encoding of a value.
+///
+/// Encoding could only fail for a value over [`VALUE_BYTES_MAX`], and no row or reply is that large. On failure nothing
+/// is appended, so decoding fails later.
 pub(crate) fn append<T: Serialize>(out: &mut Vec<u8>, value: &T) {
     let before = out.len();
     if bincode::serde::encode_into_std_write(value, out, bincode::config::standard()).is_err() {
@@ -46,7 +52,7 @@ pub(crate) fn append<T: Serialize>(out: &mut Vec<u8>, value: &T) {
     }
 }
 
-/// Length of what [`append`] appends.
+/// Number of bytes that [`append`] would append.
 pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
     let mut size = SizeWriter::default();
     let counted = bincode::serde::encode_into_writer(value, &mut size, bincode::config::standard());
@@ -56,24 +62,24 @@ pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
 fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let malformed = |e: &dyn std::fmt::Display| DecodeError::Malformed(e.to_string());
     let (value, used) = bincode::serde::decode_from_slice(bytes, config()).map_err(|e| malformed(&e))?;
-    if used == bytes.len() { Ok(value) } else { Err(malformed(&"bytes are left over")) }
+    if used == bytes.len() { Ok(value) } else { Err(malformed(&"unexpected bytes after the value")) }
 }
 
-/// Reads one value from the front of what [`append`] wrote, and moves past it.
+/// Decodes one value that [`append`] wrote, and advances `bytes` past it.
 pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
     let (value, used) = bincode::serde::decode_from_slice(bytes, config()).ok()?;
     *bytes = bytes.get(used..)?;
     Some(value)
 }
 
-/// One row: its version, then the value.
+/// Encodes a row: the format version, followed by the value.
 pub(crate) fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
     let mut out = vec![ROW_VERSION];
     append(&mut out, value);
     out
 }
 
-/// Reads what [`encode_row`] wrote.
+/// Decodes what [`encode_row`] wrote.
 pub(crate) fn decode_row<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes.split_first() {
         Some((&ROW_VERSION, rest)) => read(rest),
@@ -82,39 +88,40 @@ pub(crate) fn decode_row<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeE
     }
 }
 
-/// Checks numbers that are counted up from what was read.
+/// Checks decoded counters that will be incremented later.
 ///
 /// # Errors
-/// [`DecodeError::Malformed`] for one to which nobody has counted: it was written by hand, and counting on from it would end.
-pub(crate) fn counted(numbers: &[u64]) -> Result<(), DecodeError> {
-    match numbers.iter().find(|number| **number > COUNTED_MAX) {
+/// [`DecodeError::Malformed`] for an implausibly high value. Such a value was written by hand, and incrementing it
+/// could overflow.
+pub(crate) fn check_counters(numbers: &[u64]) -> Result<(), DecodeError> {
+    match numbers.iter().find(|number| **number > COUNTER_MAX) {
         None => Ok(()),
-        Some(number) => Err(DecodeError::Malformed(format!("nobody has counted to {number}"))),
+        Some(number) => Err(DecodeError::Malformed(format!("{number} is too large for a counter"))),
     }
 }
 
-/// An operation on its way to the leader.
+/// Encodes an operation for forwarding to the leader.
 pub fn encode_envelope(envelope: &crate::Envelope) -> Bytes {
     encode_row(envelope).into()
 }
 
-/// Reads what [`encode_envelope`] wrote.
+/// Decodes what [`encode_envelope`] wrote.
 ///
 /// # Errors
-/// [`DecodeError`].
+/// [`DecodeError`] if the bytes are malformed or have an unsupported version.
 pub fn decode_envelope(bytes: &[u8]) -> Result<crate::Envelope, DecodeError> {
     decode_row(bytes)
 }
 
-/// A reply on its way back.
-pub fn encode_reply(reply: &crate::Reply) -> Bytes {
+/// Encodes a reply for the node that forwarded the operation.
+pub fn encode_reply(reply: &crate::RenderedReply) -> Bytes {
     encode_row(reply).into()
 }
 
-/// Reads what [`encode_reply`] wrote.
+/// Decodes what [`encode_reply`] wrote.
 ///
 /// # Errors
-/// [`DecodeError`].
-pub fn decode_reply(bytes: &[u8]) -> Result<crate::Reply, DecodeError> {
+/// [`DecodeError`] if the bytes are malformed or have an unsupported version.
+pub fn decode_reply(bytes: &[u8]) -> Result<crate::RenderedReply, DecodeError> {
     decode_row(bytes)
 }

@@ -1,15 +1,17 @@
 //! Attaches a consumer to a subscription.
 
-use super::{check_credit, invalid, limit};
-use crate::applied::{Answer, Effect, Reply};
+use super::check_credit;
 use crate::config::SubscriptionKind;
 use crate::op::ConsumerIdentity;
+use crate::op::applied::{Answer, Effect, Reply};
+use crate::op_error::{Invalid, Limit, OpError};
 use crate::shard::{Consumer, Context, Shard};
-use quorate_types::probe;
-use quorate_types::{ConsumerId, NodeId, Reason, Refusal, SubscriptionId, SubscriptionName};
+use quorate_types::simulation;
+use quorate_types::{ConsumerId, NodeId, SubscriptionId, SubscriptionName};
 
 impl Shard {
-    /// `node`: the one whose session is in `id`. Refused, it changes nothing: nobody is taken over either.
+    /// Attaches consumer `id`. `node` is the node that owns the session in `id`. A refused attach changes nothing; in
+    /// particular, it takes over no consumer.
     pub(crate) fn attach(
         &mut self,
         (id, node): (ConsumerId, NodeId),
@@ -21,74 +23,69 @@ impl Shard {
         check_credit(credit, ctx.limits.credit_max)?;
         let subscription = self.subscription_id(name)?;
         if self.consumers.contains_key(&id) {
-            return Err(invalid(format!("consumer {id} is attached already: give each a number of its own")));
+            return Err(Invalid::ConsumerAttached(id).into());
         }
-        let identity = identity.filter(|_| !probe::planted("nobody is taken over"));
-        let former = self.former(subscription, identity)?;
+        let identity =
+            identity.filter(|_| !simulation::bug_enabled("ignore the identity of a reattaching consumer"));
+        let former = self.consumer_with_identity(subscription, identity)?;
         let Some(state) = self.subscriptions.get(&subscription) else { return Ok(Answer::Done) };
-        let leaves = usize::from(former.is_some_and(|former| state.consumers.contains(&former)));
-        if state.config.kind == SubscriptionKind::Exclusive && state.consumers.len() > leaves {
-            return Err(exclusive(name, state.consumers.first().copied()));
+        let replaced = usize::from(former.is_some_and(|former| state.consumers.contains(&former)));
+        if state.config.kind == SubscriptionKind::Exclusive
+            && state.consumers.len() > replaced
+            && let Some(&consumer) = state.consumers.first()
+        {
+            return Err(OpError::SubscriptionExclusive { subscription: name.clone(), consumer });
         }
-        if state.consumers.len() - leaves >= ctx.limits.consumers_max as usize {
-            let what = format!("the number of consumers of subscription {name}");
-            return Err(limit(what, ctx.limits.consumers_max));
+        if state.consumers.len() - replaced >= ctx.limits.consumers_max as usize {
+            return Err(Limit::Consumers { subscription: name.clone(), max: ctx.limits.consumers_max }.into());
         }
-        let place = former.and_then(|former| self.consumers.get(&former)).map(|former| former.place);
+        let place = former.and_then(|former| self.consumers.get(&former)).map(|former| former.attach_order);
         if let Some(former) = former {
             self.take_over(former, id, ctx);
         }
         let Some(state) = self.subscriptions.get_mut(&subscription) else { return Ok(Answer::Done) };
-        state.attached += 1;
-        let place = place.unwrap_or(state.attached);
+        state.attach_count += 1;
+        let place = place.unwrap_or(state.attach_count);
         let consumer = Consumer::new(id, node, subscription, credit, (priority, place), identity);
-        state.join(&consumer);
+        state.add_consumer(&consumer);
         if let Some(identity) = identity {
             state.identities.insert(identity.token, id);
         }
-        ctx.touch(consumer.row());
+        ctx.touch(consumer.row_key());
         ctx.touch_subscription(subscription);
         self.consumers.insert(id, consumer);
         Ok(Answer::Done)
     }
 
-    /// The consumer of the subscription that is the same one.
-    fn former(
+    /// The consumer of the subscription that has the same identity, if any. Refuses an identity with an outdated epoch.
+    fn consumer_with_identity(
         &self,
         subscription: SubscriptionId,
         identity: Option<ConsumerIdentity>,
-    ) -> Result<Option<ConsumerId>, Refusal> {
+    ) -> Result<Option<ConsumerId>, OpError> {
         let Some(ConsumerIdentity { token, epoch }) = identity else { return Ok(None) };
         let former = self.subscriptions.get(&subscription).and_then(|s| s.identities.get(&token)).copied();
         let known = former.and_then(|id| self.consumers.get(&id)?.identity).map_or(0, |known| known.epoch);
         if epoch < known {
-            return Err(invalid(format!(
-                "the attach has epoch {epoch}, and the consumer has attached with {known} since: use a higher one"
-            )));
+            return Err(Invalid::StaleEpoch { epoch, current: known }.into());
         }
         Ok(former)
     }
 
-    /// Detaches a consumer because it comes back as `id`. All of its leases return in this entry, before anything is
-    /// granted to the new one: it would get later messages first otherwise. They are at most a credit's worth, as with
-    /// a detach. Nobody knows what of them was written, so that all count as sent.
+    /// Detaches a consumer that is attaching again as `id`.
+    ///
+    /// All of its leases are requeued in this log entry, before the new consumer is granted any; otherwise it would
+    /// receive later messages first. As with a detach, its credit bounds the work. It is unknown which messages were
+    /// written to the old connection, so all of them count as an attempt.
     fn take_over(&mut self, former: ConsumerId, id: ConsumerId, ctx: &mut Context<'_>) {
         let Some(consumer) = self.consumers.get(&former) else { return };
         let subscription = self.subscriptions.get(&consumer.subscription);
         if subscription.is_some_and(|s| s.consumers.contains(&former)) {
-            probe::sometimes("attached consumer taken over");
-            let refusal = Refusal::new(Reason::ConsumerNotFound, format!("it has attached again, as {id}"));
+            simulation::reached("attached consumer taken over");
+            let refusal = OpError::ConsumerReplaced(id);
             ctx.effects.push(Effect::CloseConsumer { node: consumer.node, consumer: former, refusal });
         }
         self.detach(former, u64::MAX, ctx);
-        self.leave_when_empty(former.session);
+        self.forget_session_if_empty(former.session);
     }
-}
-
-fn exclusive(name: &SubscriptionName, consumer: Option<ConsumerId>) -> Refusal {
-    let by = consumer.map_or_else(String::new, |id| format!(" {id}"));
-    let text = format!(
-        "subscription {name} takes one consumer at a time, and consumer{by} is attached: wait until it is gone, or choose another kind"
-    );
-    Refusal::new(Reason::SubscriptionExclusive, text)
 }

@@ -1,7 +1,7 @@
-//! Passes messages of a topic on to another one, from now on.
+//! Binds a topic to another topic, so that new matching messages are forwarded.
 
-use super::limit;
-use crate::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Entity, Limit};
 use crate::rows::RowKey;
 use crate::shard::{Context, Shard, Topic};
 use quorate_types::{Filter, TopicId, TopicName};
@@ -16,31 +16,38 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) -> Reply {
         let id = self.topic_id(from.as_str())?;
-        let target = self.target_topic(to, format_args!("topic {from} passes"))?;
+        let target = self.target_topic(to, Entity::Topic(from.clone()))?;
         if let Some(from) = self.topics.get(&id) {
-            self.check_reachable((&from.name, &from.config), target)?;
+            self.check_target_on_same_shards((&from.name, &from.config), target)?;
         }
-        let bound = self.topics.get(&id).and_then(|topic| topic.onward.get(&target));
+        let bound = self.topics.get(&id).and_then(|topic| topic.topic_bindings.get(&target));
         let is_new = |filter: &&Filter| bound.is_none_or(|bound| !bound.contains_key(*filter));
         let new: BTreeSet<&Filter> = filters.iter().filter(is_new).collect();
         if new.is_empty() {
             return Ok(Answer::Done);
         }
-        self.check_onward(Some(id), target, ctx.limits)?;
+        self.check_forwarding(Some(id), target, ctx.limits)?;
         let max = ctx.limits.bindings_max;
-        let more = |bound: usize| bound + new.len() > max as usize;
-        let filters_of = |topic: &Topic| topic.onward.values().map(|filters| filters.len()).sum();
-        if self.topics.get(&id).is_some_and(|topic| more(filters_of(topic))) {
-            return Err(limit(format!("the number of bindings from topic {from} to others"), max));
+        let exceeds_limit = |bound: usize| bound + new.len() > max as usize;
+        let filters_of = |topic: &Topic| topic.topic_bindings.values().map(|filters| filters.len()).sum();
+        if self.topics.get(&id).is_some_and(|topic| exceeds_limit(filters_of(topic))) {
+            return Err(Limit::BindingsFromTopic { topic: from.clone(), max }.into());
         }
-        if more(self.topics.values().filter_map(|topic| topic.onward.get(&target)).map(|f| f.len()).sum()) {
-            return Err(limit(format!("the number of bindings from other topics to topic {to}"), max));
+        if exceeds_limit(
+            self.topics.values().filter_map(|topic| topic.topic_bindings.get(&target)).map(|f| f.len()).sum(),
+        ) {
+            return Err(Limit::BindingsToTopic { topic: to.clone(), max }.into());
         }
-        self.add_onward((id, target), new, ctx);
+        self.add_topic_bindings((id, target), new, ctx);
         Ok(Answer::Done)
     }
 
-    fn add_onward(&mut self, (from, to): (TopicId, TopicId), new: BTreeSet<&Filter>, ctx: &mut Context<'_>) {
+    fn add_topic_bindings(
+        &mut self,
+        (from, to): (TopicId, TopicId),
+        new: BTreeSet<&Filter>,
+        ctx: &mut Context<'_>,
+    ) {
         let Some(topic) = self.topics.get_mut(&from) else { return };
         for filter in new {
             self.last_binding += 1;

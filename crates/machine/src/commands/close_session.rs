@@ -1,26 +1,21 @@
-//! A client ends its conversation.
+//! Closes a client session.
 
-use super::invalid;
-use crate::applied::{Answer, Reply};
 use crate::machine::Machine;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::Invalid;
 use crate::sessions::Session;
 use crate::shard::Context;
 use quorate_types::SessionId;
 
 impl Machine {
-    /// One that is not open (any more) is closed: done. A node's is not a client's to close, and a producer's outlives its
-    /// clients.
+    /// Succeeds without effect if the session is not open. Refuses the session of a node, which a client may not close,
+    /// and that of a producer, which outlives its clients.
     pub(crate) fn close_session(&mut self, session: SessionId, ctx: &mut Context<'_>) -> Reply {
         if let Some(node) = self.sessions.node(session) {
-            return Err(invalid(format!(
-                "session {session} is that of node {node}: only its expiry ends it"
-            )));
+            return Err(Invalid::CloseNodeSession { session, node }.into());
         }
         if let Some(producer) = self.sessions.get(session).and_then(Session::producer) {
-            return Err(invalid(format!(
-                "session {session} is that of producer {}: it ends by itself, or when the producer is deleted",
-                producer.name
-            )));
+            return Err(Invalid::CloseProducerSession { session, producer: producer.name.clone() }.into());
         }
         self.sessions.end(session, ctx.dirty);
         Ok(Answer::Done)

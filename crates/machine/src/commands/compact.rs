@@ -1,43 +1,47 @@
-//! Blocks of which little is needed are written anew, as the leader has read them.
+//! Compaction: replaces sparse blocks with copies of the messages that are still needed. The leader has read the
+//! messages and put them into the entry's block.
 
-use super::publish::misfit;
-use crate::applied::{Answer, Reply};
-use crate::op::{CompactedBlock, KeptRun};
-use crate::shard::{Context, Shard, Stretch, share};
-use quorate_types::{SubscriptionId, probe};
+use crate::op::applied::{Answer, Reply};
+use crate::op::{CompactedBlock, RetainedRun};
+use crate::op_error::Invalid;
+use crate::shard::{Context, MessageRange, Shard, byte_share};
+use quorate_types::{SubscriptionId, simulation};
 use std::collections::BTreeMap;
 
 impl Shard {
-    /// `fragment`: byte position of the first part in the entry's block, which the others follow. Each block is on its own: one
-    /// that is not what the leader saw, or holds something else now, stays where it is.
+    /// `fragment` is the byte position of the first copy in the entry's block; the other copies follow it.
+    ///
+    /// Each block is handled independently. A block that has changed since the leader read it, or from which other
+    /// messages are now needed, is left unchanged.
     pub(crate) fn compact(
         &mut self,
         blocks: &[CompactedBlock],
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let mut at = fragment.ok_or_else(misfit)?;
+        let mut at = fragment.ok_or(Invalid::FragmentMismatch)?;
         for CompactedBlock { topic, first, index, runs, unsettled } in blocks {
-            // The rest is found again by the leader.
+            // The leader finds the remaining blocks again in its next search.
             if ctx.budget() == 0 {
                 break;
             }
             ctx.spend();
             ctx.count_steps(unsettled.len() as u64);
             let id = (*topic, *first);
-            if let Some(backlogs) = self.backlogs_after_copy(id, unsettled, |messages| weigh(runs, messages))
+            if let Some(backlogs) =
+                self.backlogs_after_copy(id, unsettled, |messages| bytes_in_copies(runs, messages))
                 && let Some(unsettled) = self.unsettled_in(id, unsettled)
                 && let Some(state) = self.topics.get_mut(topic)
             {
-                let placed = state.replace((*first, *index), (runs, &unsettled), at, ctx);
+                let placed = state.replace_with_copies((*first, *index), (runs, &unsettled), at, ctx);
                 if placed > 0 {
-                    probe::sometimes("block compacted");
-                    *self.entries.entry(ctx.id.index).or_default() += placed;
+                    simulation::reached("block compacted");
+                    *self.blocks_per_entry.entry(ctx.id.index).or_default() += placed;
                     self.set_backlog_bytes(backlogs, ctx);
                 }
-                ctx.spend_some(placed);
+                ctx.spend_many(placed);
             }
-            // All of them lie within the block: that they make it up was checked for the entry.
+            // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             at = runs.iter().fold(at, |at, run| at.saturating_add(run.fragment_bytes));
         }
         Ok(Answer::Done)
@@ -53,13 +57,13 @@ impl Shard {
     }
 }
 
-/// Bytes of some messages in the copies, which are in order of offsets.
-fn weigh(copies: &[KeptRun], (begin, count): Stretch) -> u64 {
+/// The size in bytes that a range of messages has in the copies. `copies` must be ordered by offset.
+fn bytes_in_copies(copies: &[RetainedRun], (begin, count): MessageRange) -> u64 {
     let first = copies.partition_point(|copy| copy.offset <= begin).saturating_sub(1);
     let end = begin + count;
-    let part = |copy: &KeptRun| {
+    let part = |copy: &RetainedRun| {
         let from = begin.max(copy.offset);
-        share((copy.fragment_bytes, copy.count), from - copy.offset, end - from)
+        byte_share((copy.fragment_bytes, copy.count), from - copy.offset, end - from)
     };
     copies.iter().skip(first).take_while(|copy| copy.offset < end).map(part).sum()
 }

@@ -1,14 +1,16 @@
 //! Changes some settings of a topic.
 
 use super::create_topic;
-use crate::applied::{Answer, Reply};
 use crate::config::TopicConfig;
-use crate::settings::{ConfigureMode, Deletion, TopicSetting};
+use crate::config::settings::{ConfigureMode, Deletion, TopicSetting};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::Entity;
 use crate::shard::{Block, Context, Shard, Topic};
 use quorate_types::{Millis, TopicName};
 
 impl Shard {
-    /// Messages, keys and message ids that the new settings do not keep are deleted by this entry, or by ticks if there are many.
+    /// Messages, keys and message ids that the new settings do not retain are deleted by this log entry, or by later
+    /// ticks if there are many.
     pub(crate) fn configure_topic(
         &mut self,
         name: &TopicName,
@@ -19,10 +21,10 @@ impl Shard {
         let id = self.topic_id(name.as_str())?;
         let Some(topic) = self.topics.get(&id) else { return Ok(Answer::Done) };
         let config = topic.config.with(settings);
-        create_topic::check(name, &config)?;
+        create_topic::validate(name, &config)?;
         self.check_alternate(name, &config, ctx.limits)?;
         ctx.count_steps(topic.blocks.len() as u64);
-        let answer = topic.deleted_by(&config, ctx.now).reply(mode, format_args!("topic {name}"))?;
+        let answer = topic.deleted_by(&config, ctx.now).reply(mode, Entity::Topic(name.clone()))?;
         if mode == ConfigureMode::DryRun {
             return Ok(answer);
         }
@@ -31,8 +33,8 @@ impl Shard {
             topic.config = config;
             ctx.touch_topic(id);
         }
-        self.forget_message_ids(id, ctx);
-        self.forget_keys(id, ctx);
+        self.expire_message_ids(id, ctx);
+        self.expire_keys(id, ctx);
         Ok(answer)
     }
 }
@@ -40,15 +42,15 @@ impl Shard {
 impl Topic {
     /// Messages that the current settings retain and `new` does not. Unsettled messages count too: they are deleted once settled.
     fn deleted_by(&self, new: &TopicConfig, now: Millis) -> Deletion {
-        let kept = |config: &TopicConfig, block: &Block| match self.retains(config, block, now) {
+        let retained = |config: &TopicConfig, block: &Block| match self.retains(config, block, now) {
             true => (block.count, u64::from(block.bytes)),
-            false if config.compacted => (block.needed, block.needed_bytes()),
+            false if config.compacted => (block.newest_count, block.newest_bytes()),
             false => (0, 0),
         };
         let mut deletion = Deletion::default();
         for block in self.blocks.values() {
             let ((messages, bytes), (messages_left, bytes_left)) =
-                (kept(&self.config, block), kept(new, block));
+                (retained(&self.config, block), retained(new, block));
             deletion.add(messages.saturating_sub(messages_left).into(), bytes.saturating_sub(bytes_left));
         }
         deletion

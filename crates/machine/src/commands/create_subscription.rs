@@ -1,15 +1,15 @@
 //! Creates a subscription, without bindings.
 
-use super::{invalid, limit};
-use crate::applied::{Answer, Reply};
 use crate::config::{SubscriptionConfig, SubscriptionKind, TopicConfig};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError};
 use crate::shard::{Context, Shard, Subscription};
-use quorate_types::{Reason, Refusal, SubscriptionId, SubscriptionName, TopicName};
+use quorate_types::{SubscriptionId, SubscriptionName, TopicName};
 use std::time::Duration;
 
-/// What a dead-letter topic keeps that nobody created: nothing may be bound to it yet, and what dies must not be lost for that.
-/// A week is enough for somebody to look.
-const DEAD_LETTERS_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// The retention of an automatically created dead-letter topic. It may have no subscription yet, and would lose its
+/// dead letters without retention. A week gives an operator time to investigate.
+const DEAD_LETTER_TOPIC_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 impl Shard {
     pub(crate) fn create_subscription(
@@ -19,82 +19,74 @@ impl Shard {
         create_topic: bool,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        check(name, config)?;
+        validate(name, config)?;
         match self.subscription_names.get(name).and_then(|id| self.subscriptions.get(id)) {
             Some(subscription) if subscription.config == *config => return Ok(Answer::Done),
             Some(_) => {
-                let text = format!(
-                    "subscription {name} already exists with other settings: configure it, or choose another name"
-                );
-                return Err(Refusal::new(Reason::SubscriptionExists, text));
+                return Err(OpError::SubscriptionExists(name.clone()));
             }
             None => {}
         }
-        self.check_open(format_args!("subscription {name}"))?;
+        self.check_open(Entity::Subscription(name.clone()))?;
         if self.subscription_names.len() >= ctx.limits.subscriptions_max as usize {
-            return Err(limit("the number of subscriptions", ctx.limits.subscriptions_max));
+            return Err(Limit::Subscriptions { max: ctx.limits.subscriptions_max }.into());
         }
         if let Some(topic) = &config.dead_letter_topic {
-            self.have_dead_letter_topic(name, topic, create_topic, ctx)?;
+            self.ensure_dead_letter_topic(name, topic, create_topic, ctx)?;
         }
-        self.last_subscription += 1;
-        let id = SubscriptionId::new(self.last_subscription);
+        self.last_subscription_id += 1;
+        let id = SubscriptionId::new(self.last_subscription_id);
         let subscription = Subscription::new(id, name.clone(), config.clone());
         self.subscriptions.insert(id, Subscription { next_position: self.first_position, ..subscription });
         self.subscription_names.insert(name.clone(), id);
-        self.limited.add(config);
+        self.backlog_limits.add(config);
         ctx.touch_subscription(id);
         Ok(Answer::Done)
     }
 
-    /// Where its dead letters go is on every shard, as the subscription is.
-    pub(super) fn have_dead_letter_topic(
+    /// Checks that the dead-letter topic is usable, after creating it if `create` is set. Like the subscription, the
+    /// topic must exist on every shard.
+    pub(super) fn ensure_dead_letter_topic(
         &mut self,
         name: &SubscriptionName,
         topic: &TopicName,
         create: bool,
         ctx: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
-        let whose = format!("subscription {name} passes dead");
-        let kept = TopicConfig {
-            retention_age: Some(DEAD_LETTERS_KEPT),
-            spread_by_key: self.place.shards.are_several(),
+    ) -> Result<(), OpError> {
+        let topic_config = TopicConfig {
+            retention_age: Some(DEAD_LETTER_TOPIC_RETENTION),
+            spread_by_key: self.place.shards.is_sharded(),
             ..TopicConfig::default()
         };
         let is_new = create && self.topic_names.get(topic.as_str()).is_none();
         let id = match is_new {
-            true => self.topic_or_new(topic.as_str(), Some(&kept), ctx)?,
-            false => self.target_topic(topic, &whose)?,
+            true => self.get_or_create_topic(topic.as_str(), Some(&topic_config), ctx)?,
+            false => self.target_topic(topic, Entity::Subscription(name.clone()))?,
         };
-        self.check_dead_letters(id, &whose)
+        self.check_dead_letter_target(id, name)
     }
 }
 
-/// Refuses settings that are out of range or contradict each other.
-pub(super) fn check(name: &SubscriptionName, config: &SubscriptionConfig) -> Result<(), Refusal> {
+/// Checks the settings of a new or reconfigured subscription.
+pub(super) fn validate(name: &SubscriptionName, config: &SubscriptionConfig) -> Result<(), Invalid> {
+    check_settings(config).map_err(|problem| Invalid::Setting { subscription: name.clone(), problem })
+}
+
+fn check_settings(config: &SubscriptionConfig) -> Result<(), InvalidSetting> {
     if config.lease_timeout.as_millis() == 0 {
-        let text = format!("the lease timeout of subscription {name} is less than 1 ms: choose a longer one");
-        return Err(invalid(text));
+        return Err(InvalidSetting::ZeroLeaseTimeout);
     }
     if config.max_attempts == Some(0) {
-        return Err(invalid(format!(
-            "subscription {name} would allow 0 attempts: allow at least 1, or leave it out to set no limit"
-        )));
+        return Err(InvalidSetting::ZeroAttempts);
     }
     if config.priorities && config.kind == SubscriptionKind::KeyShared {
-        return Err(invalid(format!(
-            "subscription {name} would have priorities and keys that stick to consumers: each key has its order, choose one"
-        )));
+        return Err(InvalidSetting::PrioritiesWithKeyOrder);
     }
-    let limits = config.dead_letters.check();
-    limits.map_err(|wrong| invalid(format!("dead letters of subscription {name} {wrong}")))?;
-    let has_letters = config.dead_letter_topic.is_some() || config.dead_letters.messages_max > 0;
-    if config.dead_letter_expired && !has_letters {
-        return Err(invalid(format!(
-            "subscription {name} would dead-letter what expires, but keeps no dead letters: allow at least 1, or name a dead-letter topic"
-        )));
+    config.dead_letters.check()?;
+    let retains_dead_letters = config.dead_letter_topic.is_some() || config.dead_letters.messages_max > 0;
+    if config.dead_letter_expired && !retains_dead_letters {
+        return Err(InvalidSetting::ExpiredWithoutDeadLetters);
     }
-    let limited = config.backlog.check(has_letters);
-    limited.map_err(|wrong| invalid(format!("the backlog of subscription {name} {wrong}")))?;
-    config.backoff.check().map_err(|wrong| invalid(format!("the backoff of subscription {name} {wrong}")))
+    config.backlog.check(retains_dead_letters)?;
+    config.backoff.check()
 }

@@ -1,7 +1,7 @@
-//! Forgets a mark.
+//! Deletes a mark of a subscription.
 
-use super::no_mark;
-use crate::applied::{Answer, Reply};
+use super::mark_not_found;
+use crate::op::applied::{Answer, Reply};
 use crate::rows::RowKey;
 use crate::shard::{Context, Shard};
 use quorate_types::{MarkName, SubscriptionName};
@@ -15,7 +15,7 @@ impl Shard {
     ) -> Reply {
         let id = self.subscription_id(subscription)?;
         let Some(state) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
-        let mark = state.marks.remove(name).ok_or_else(|| no_mark(subscription, name))?;
+        let mark = state.marks.remove(name).ok_or_else(|| mark_not_found(subscription, name))?;
         ctx.touch(RowKey::Mark(id, mark.number));
         Ok(Answer::Done)
     }

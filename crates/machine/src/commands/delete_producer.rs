@@ -1,17 +1,17 @@
-//! Deletes the record of a producer.
+//! Deletes a producer.
 
-use crate::applied::{Answer, Reply};
 use crate::machine::Machine;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::OpError;
 use crate::shard::Context;
-use quorate_types::{ProducerName, Reason, Refusal};
+use quorate_types::ProducerName;
 
 impl Machine {
-    /// What still comes in its session is refused.
+    /// Later operations in the producer's session are refused.
     pub(crate) fn delete_producer(&mut self, name: &ProducerName, ctx: &mut Context<'_>) -> Reply {
-        self.shard_only()?;
+        self.require_shard()?;
         let Some((session, _)) = self.sessions.producer(name) else {
-            let text = format!("there is no producer {name}: it was never opened, or it expired");
-            return Err(Refusal::new(Reason::ProducerNotFound, text));
+            return Err(OpError::ProducerNotFound(name.clone()));
         };
         self.sessions.end(session, ctx.dirty);
         Ok(Answer::Done)

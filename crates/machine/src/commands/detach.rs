@@ -1,12 +1,12 @@
-//! Detaches a consumer; its leases return to the queue at their old positions.
+//! Detaches a consumer and requeues its leased messages at their old positions.
 
-use crate::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Reply};
 use crate::shard::{Context, Shard};
 use quorate_types::ConsumerId;
 
 impl Shard {
-    /// A consumer that is gone already is detached: done. All of its leases return in this entry; they are at
-    /// most a credit's worth of messages.
+    /// Succeeds without effect if the consumer is not attached. All of its leases are requeued in this log entry; its
+    /// credit bounds their number.
     pub(crate) fn detach_consumer(&mut self, id: ConsumerId, written: u64, ctx: &mut Context<'_>) -> Reply {
         self.detach(id, written, ctx);
         Ok(Answer::Done)

@@ -1,9 +1,9 @@
-//! Deletes dead letters of a subscription.
+//! Deletes dead letters of a subscription. If the log entry's work budget runs out, the reply says which remain.
 
-use super::redrive::check;
-use crate::applied::{Answer, Reply};
-use crate::ended::Outcome;
+use super::redrive::validate_ranges;
+use crate::message::finished::Outcome;
 use crate::op::DeadLetterRange;
+use crate::op::applied::{Answer, Reply};
 use crate::shard::{Context, Shard};
 use quorate_types::SubscriptionName;
 
@@ -15,18 +15,21 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) -> Reply {
         let id = self.subscription_id(name)?;
-        check(ranges)?;
+        validate_ranges(ranges)?;
         let mut messages = 0;
         for DeadLetterRange { first, last } in ranges {
-            while let Some((number, letters)) = self.dead_letters_in(id, (*first, *last)) {
-                let count = letters.run.count;
-                let done = self.drop_dead(id, (number, count), |_| Outcome::Purged, ctx);
+            while let Some((number, dead_run)) = self.dead_letters_in(id, (*first, *last)) {
+                let count = dead_run.run.count;
+                let done = self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx);
                 messages += done;
                 if done < count {
-                    return Ok(Answer::DeadLetters { messages, left: self.left(id, number + done, *last) });
+                    return Ok(Answer::DeadLetters {
+                        messages,
+                        remaining: self.remaining_dead_letters(id, number + done, *last),
+                    });
                 }
             }
         }
-        Ok(Answer::DeadLetters { messages, left: None })
+        Ok(Answer::DeadLetters { messages, remaining: None })
     }
 }

@@ -1,24 +1,24 @@
-//! A node was not heard of for the session timeout: its conversation is over, its consumers are detached.
+//! Ends the session of a node that the leader has not heard from within the session timeout, and detaches the node's
+//! consumers.
 
-use super::invalid;
-use crate::applied::{Answer, Reply};
 use crate::machine::Machine;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Invalid, OpError};
 use crate::shard::Context;
-use quorate_types::probe;
-use quorate_types::{Reason, Refusal, SessionId};
+use quorate_types::SessionId;
+use quorate_types::simulation;
 
 impl Machine {
-    /// A session that is not open (any more) is expired: done.
+    /// Succeeds without effect if the session is not open.
     pub(crate) fn expire_node(&mut self, session: SessionId, ctx: &mut Context<'_>) -> Reply {
         let Some(node) = self.sessions.node(session) else {
             return match self.sessions.get(session) {
-                Some(_) => Err(invalid(format!("session {session} is a client's: close it instead"))),
+                Some(_) => Err(Invalid::ExpireClientSession(session).into()),
                 None => Ok(Answer::Done),
             };
         };
-        probe::sometimes("node expired");
-        let text = format!("node {node} was not heard of for a session timeout: attach again");
-        self.end_session(session, &Refusal::new(Reason::Unavailable, text), ctx);
+        simulation::reached("node expired");
+        self.end_session(session, &OpError::NodeExpired(node), ctx);
         Ok(Answer::Done)
     }
 }

@@ -1,8 +1,9 @@
-//! The first entry of a new cluster: its nodes, and the namespace that is always there.
+//! Initializes a new cluster with its nodes and the `default` namespace.
 
-use super::{invalid, register_node::check_record};
-use crate::applied::{Answer, Reply};
+use super::register_node::check_record;
 use crate::op::NodeRecord;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::Invalid;
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::System;
@@ -10,15 +11,15 @@ use quorate_types::NamespaceName;
 use std::collections::BTreeMap;
 
 impl System {
-    /// Repeated: done, and nothing changes.
-    pub(crate) fn form(&mut self, nodes: &[NodeRecord], ctx: &mut Context<'_>) -> Reply {
+    /// Succeeds without effect if the cluster has already been formed.
+    pub(crate) fn form_cluster(&mut self, nodes: &[NodeRecord], ctx: &mut Context<'_>) -> Reply {
         if !self.nodes.is_empty() {
             return Ok(Answer::Done);
         }
         nodes.iter().try_for_each(check_record)?;
         let known: BTreeMap<_, _> = nodes.iter().map(|record| (record.node, record.clone())).collect();
         if known.is_empty() || known.len() != nodes.len() {
-            return Err(invalid("a cluster is formed of at least one node, each with an id of its own"));
+            return Err(Invalid::InitialNodes.into());
         }
         known.keys().for_each(|id| ctx.touch(RowKey::Node(*id)));
         self.nodes = known;

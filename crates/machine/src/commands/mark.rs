@@ -1,7 +1,7 @@
-//! Remembers where a subscription is.
+//! Saves a mark: the offsets of a subscription's oldest unsettled messages, under a name that a later seek can use.
 
-use super::limit;
-use crate::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::Limit;
 use crate::rows::RowKey;
 use crate::shard::{Context, Mark, Shard};
 use quorate_types::{MarkName, SubscriptionName};
@@ -19,8 +19,9 @@ impl Shard {
         let number = match state.marks.get(name) {
             Some(mark) => mark.number,
             None if count >= ctx.limits.marks_max => {
-                let what = format!("the number of marks of subscription {subscription}");
-                return Err(limit(what, ctx.limits.marks_max));
+                return Err(
+                    Limit::Marks { subscription: subscription.clone(), max: ctx.limits.marks_max }.into()
+                );
             }
             None => state.free_mark_number(),
         };

@@ -1,9 +1,12 @@
-//! One file per operation. Each says what it does to the state it is about; [`crate::Machine`] picks the file.
+//! The implementations of the operations, one file each, and the refusals that they share. `machine/dispatch.rs`
+//! selects the implementation for each [`crate::Op`].
 
 mod attach;
+mod backfill;
 mod bind;
 mod bind_topic;
 mod cancel;
+mod cancel_namespace_deletion;
 mod close_session;
 mod close_shard;
 mod commit;
@@ -24,12 +27,11 @@ mod discard;
 mod drain;
 mod expire_node;
 mod form_cluster;
-mod gather;
-mod hello;
 mod join_node;
-mod keep_namespace;
 mod mark;
+mod merge_blocks;
 mod move_group;
+mod open_node_session;
 mod open_producer;
 mod open_session;
 mod open_shard;
@@ -44,7 +46,6 @@ mod register_node;
 mod remove_node;
 mod restore_namespace;
 mod roles;
-mod route;
 mod seek;
 mod set_credit;
 mod settle;
@@ -53,40 +54,20 @@ mod unbind;
 mod unbind_topic;
 mod users;
 
-pub(crate) use publish::{keyed, ranges};
-pub use raise_version::TooOld;
+pub(crate) use publish::{discarded_ranges, keyed_ranges};
+pub use raise_version::UnsupportedVersion;
 
-use quorate_types::{ConsumerId, MarkName, NodeId, Reason, Refusal, SubscriptionName};
-use std::fmt::Display;
+use crate::op_error::{Invalid, OpError};
+use quorate_types::{MarkName, SubscriptionName};
 
-/// A count is at its limit.
-fn limit(what: impl Display, max: impl Display) -> Refusal {
-    Refusal::new(Reason::LimitReached, format!("{what} reached the limit of {max}: delete some first"))
+fn mark_not_found(subscription: &SubscriptionName, mark: &MarkName) -> OpError {
+    OpError::MarkNotFound { subscription: subscription.clone(), mark: mark.clone() }
 }
 
-pub(crate) fn invalid(text: impl Into<String>) -> Refusal {
-    Refusal::new(Reason::InvalidArgument, text)
-}
-
-fn no_node(node: NodeId) -> Refusal {
-    let text = format!("the cluster has no node {node}: `quorate cluster status` lists its nodes");
-    Refusal::new(Reason::NodeNotFound, text)
-}
-
-fn no_mark(subscription: &SubscriptionName, mark: &MarkName) -> Refusal {
-    let text = format!("subscription {subscription} has no mark {mark}: describing it lists its marks");
-    Refusal::new(Reason::MarkNotFound, text)
-}
-
-fn unknown_consumer(id: ConsumerId) -> Refusal {
-    let text = format!("consumer {id} is not attached: it was detached, or its node expired; attach again");
-    Refusal::new(Reason::ConsumerNotFound, text)
-}
-
-/// How many messages a consumer may hold.
-fn check_credit(credit: u32, max: u32) -> Result<(), Refusal> {
+/// Checks that a consumer's credit is in the range `1..=max`.
+fn check_credit(credit: u32, max: u32) -> Result<(), OpError> {
     if (1..=max).contains(&credit) {
         return Ok(());
     }
-    Err(invalid(format!("the credit is {credit}; it must be 1 to {max}")))
+    Err(Invalid::Credit { credit, max }.into())
 }

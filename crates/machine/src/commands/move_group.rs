@@ -1,7 +1,8 @@
-//! A group moves to other nodes: begun by the leader of group 0, ended when its voters are there.
+//! Moves a group to other nodes. The leader of the system group starts a move, and the move ends when the group's
+//! voters are on the target nodes.
 
-use super::{invalid, no_node};
-use crate::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Invalid, OpError};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::System;
@@ -9,8 +10,11 @@ use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 
 impl System {
-    /// Nothing when the group is gone, is elsewhere, or moves already: the leader looks again. Only who moves to a node that is to go is sent
-    /// elsewhere; that one keeps what it has until the move has ended, for it may vote by now.
+    /// Does nothing if the group was deleted, is no longer on `from`, or is already moving. The leader then plans
+    /// again.
+    ///
+    /// The exception is a move to a node that is being removed, which is redirected. The former target nodes keep their
+    /// replicas until the move ends, because they may already be voters.
     pub(crate) fn move_group(
         &mut self,
         group: GroupId,
@@ -21,14 +25,14 @@ impl System {
         let Some(placement) = self.placements.get(&group) else { return Ok(Answer::Done) };
         let distinct: BTreeSet<&NodeId> = to.iter().collect();
         if to.is_empty() || distinct.len() != to.len() {
-            return Err(invalid(format!("group {group} is to be on {to:?}: name each node once")));
+            return Err(Invalid::MoveTargets(group).into());
         }
         if let Some(unknown) = to.iter().find(|n| !self.nodes.contains_key(n)) {
-            return Err(no_node(*unknown));
+            return Err(OpError::NodeNotFound(*unknown));
         }
         let former = self.moves.get(&group);
-        let begins = former.map_or(from != to, |former| self.aims_in_vain(former));
-        if placement.nodes != from || !begins {
+        let should_start = former.map_or(from != to, |former| self.needs_new_target(former));
+        if placement.nodes != from || !should_start {
             return Ok(Answer::Done);
         }
         if let Some(former) = self.moves.insert(group, to.to_vec())
@@ -39,25 +43,26 @@ impl System {
             placement.nodes.dedup();
             ctx.touch(RowKey::Placement(group));
         }
-        ctx.touch(RowKey::Moving(group));
-        Self::changed(&mut ctx.effects);
+        ctx.touch(RowKey::GroupMove(group));
+        Self::notify_placement_changed(&mut ctx.effects);
         Ok(Answer::Done)
     }
 
-    /// From here on a node with nothing of the group waits for its log, also one with which it began: it may have been away, and
-    /// what it voted for then was with a disk that is gone.
+    /// Completes a move, and clears the group's first voters. From now on a node without data for the group waits to
+    /// receive the log, even if it was a first voter: it may have left the group in the meantime and lost the record of
+    /// its votes.
     pub(crate) fn group_moved(&mut self, group: GroupId, to: &[NodeId], ctx: &mut Context<'_>) -> Reply {
         if self.moves.get(&group).is_none_or(|wanted| wanted != to) {
             return Ok(Answer::Done);
         }
         self.moves.remove(&group);
-        ctx.touch(RowKey::Moving(group));
+        ctx.touch(RowKey::GroupMove(group));
         if let Some(placement) = self.placements.get_mut(&group) {
             placement.nodes = to.to_vec();
-            placement.first_voters.clear();
+            placement.initial_voters.clear();
             ctx.touch(RowKey::Placement(group));
         }
-        Self::changed(&mut ctx.effects);
+        Self::notify_placement_changed(&mut ctx.effects);
         Ok(Answer::Done)
     }
 }

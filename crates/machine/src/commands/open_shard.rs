@@ -1,25 +1,22 @@
-//! Opens a shard: somebody wants its namespace.
+//! Opens a shard, because its namespace was created or its deletion was cancelled.
 
-use crate::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::OpError;
 use crate::rows::RowKey;
 use crate::shard::{Closing, Context, Shard};
-use quorate_types::{Reason, Refusal, ShardPlace};
+use quorate_types::ShardPlace;
 
 impl Shard {
-    /// Repeated, or late: done, and nothing changes. A shard that was closed at this revision stays closed: the delete that
-    /// closed it has seen the creation which asks here, and goes on.
+    /// A retried or outdated request changes nothing. A shard that was closed at this revision stays closed: the
+    /// deletion that closed it began after the creation that sent this request, and so takes precedence.
     pub(crate) fn open(&mut self, revision: u64, place: ShardPlace, ctx: &mut Context<'_>) -> Reply {
         if revision > self.closing.revision {
-            self.take_place(place)?;
+            self.set_place(place)?;
             self.closing = Closing { revision, is_closed: false };
-            ctx.touch(RowKey::Closing);
+            ctx.touch(RowKey::ShardStatus);
         }
         if self.closing.is_closed {
-            let text = format!(
-                "it is being deleted at revision {}, after it was created at revision {revision}: create it again",
-                self.closing.revision
-            );
-            return Err(Refusal::new(Reason::NamespaceChanged, text));
+            return Err(OpError::DeletedDuringCreation { created: revision, deleted: self.closing.revision });
         }
         Ok(Answer::Done)
     }

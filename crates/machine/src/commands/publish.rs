@@ -1,146 +1,149 @@
-//! Appends messages to a topic and routes them.
+//! The publish operation, which appends messages to a topic and routes them to subscriptions.
+//!
+//! A publish is checked first (limits, duplicate message id, routing, backlog limits) and is then stored completely or
+//! not at all. A range of messages is written `(start, count)`, relative to the first message of the publish.
 
-use super::invalid;
-use crate::applied::{Answer, Appended, Discarded, Reply};
 use crate::block;
 use crate::config::TopicConfig;
+use crate::message::options::{KeyHash, MessageOptions};
 use crate::op::Publish;
-use crate::options::{KeyHash, MessageOptions};
-use crate::publishes::{PublishView, RunView, Runs};
+use crate::op::applied::{Answer, Appended, Discarded, Reply};
+use crate::op::publishes::{PublishView, RunView, Runs};
+use crate::op_error::{Invalid, Limit, OpError};
 use crate::rows::RowKey;
 use crate::shard::{
-    Block, ClaimedKeys, Coming, Context, NumberedRuns, Ready, Remembered, Route, Routing, Shard, Stretch,
-    Subscription, Topic, union, without,
+    BacklogProjection, Block, ClaimedKeys, Context, MessageIdRecord, MessageRange, NumberedRuns, ReadyRun,
+    Route, Routing, Shard, Subscription, Topic, difference, union,
 };
-use quorate_types::probe;
-use quorate_types::{Reason, Refusal, SubscriptionId, TopicId};
+use quorate_types::simulation;
+use quorate_types::{SubscriptionId, TopicId};
 use std::borrow::Cow;
 use std::time::Duration;
 
 impl Shard {
-    /// `fragment`: byte position of the publish's fragment in the entry's block; `None` when the lengths that the
-    /// batch's publishes claim do not make up its block.
+    /// `fragment` is the byte position of the publish's fragment in the entry's block. It is `None` if the fragment
+    /// lengths of the batch do not add up to its block.
     pub(crate) fn publish(
         &mut self,
         publish: &Publish,
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let fragment = fragment.ok_or_else(misfit)?;
+        let fragment = fragment.ok_or(Invalid::FragmentMismatch)?;
         let Appended { first_offset, count, routed, duplicate_of, discarded } =
             self.append(&publish.view(), fragment, ctx)?;
         let (log_id, duplicate) = (duplicate_of.unwrap_or(ctx.id), duplicate_of.is_some());
         Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded })
     }
 
-    /// `fragment`: byte position of the publish's fragment in the entry's block.
+    /// Checks and stores one publish. `fragment` is the byte position of its fragment in the entry's block.
     pub(super) fn append(
         &mut self,
         publish: &PublishView<'_>,
         fragment: u32,
         ctx: &mut Context<'_>,
-    ) -> Result<Appended, Refusal> {
-        let checked = check(publish, ctx)?;
-        self.check_belongs(publish)?;
-        if let Some(first) = self.published_before(publish.topic, checked, ctx)? {
+    ) -> Result<Appended, OpError> {
+        let checked = validate(publish, ctx)?;
+        self.check_publish_shard(publish)?;
+        if let Some(first) = self.original_result(publish.topic, checked, ctx)? {
             return Ok(first);
         }
-        self.check_room_for_id(publish.topic, checked, 0, ctx)?;
+        self.check_message_id_limit(publish.topic, checked, 0, ctx)?;
         let routing = self.routing_of(publish, ctx)?;
         if publish.mandatory && (publish.create_topic || routing.is_some()) {
             Self::check_routable(publish, routing.as_ref())?;
         }
-        self.check_backlogs(routing.iter().map(|routing| (publish, routing)), &Coming::default())?;
-        self.check_room_for_keys(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), ctx.limits)?;
-        let id =
-            self.topic_or_new(publish.topic, publish.create_topic.then_some(&TopicConfig::default()), ctx)?;
+        self.check_backlogs(routing.iter().map(|routing| (publish, routing)), &BacklogProjection::default())?;
+        self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), ctx.limits)?;
+        let id = self.get_or_create_topic(
+            publish.topic,
+            publish.create_topic.then_some(&TopicConfig::default()),
+            ctx,
+        )?;
         let routing = routing.unwrap_or_else(|| Routing::without_bindings(id, checked.count.into()));
         Ok(self.store_checked((id, &routing), publish, checked, fragment, ctx))
     }
 
-    /// Where the messages of a publish go; `None` if its topic does not exist.
+    /// Computes where the messages of a publish go. Returns `None` if its topic does not exist.
     ///
     /// # Errors
-    /// `LIMIT_REACHED` when that is more work than the operation may still do.
+    /// `LIMIT_REACHED` if routing needs more steps than the operation has left.
     pub(super) fn routing_of(
         &self,
         publish: &PublishView<'_>,
         ctx: &mut Context<'_>,
-    ) -> Result<Option<Routing>, Refusal> {
+    ) -> Result<Option<Routing>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
-        let routing = ctx.with_steps_left(|steps_left| self.routing_within(id, publish.runs, steps_left));
+        let routing = ctx.with_steps_left(|steps_left| self.route_within(id, publish.runs, steps_left));
         routing.map(Some).ok_or_else(|| {
-            probe::sometimes("publish refused for its work");
-            let (topic, count) = (publish.topic, publish.count());
-            let text = format!(
-                "storing {count} messages in topic {topic} for all subscriptions that they reach is too much work for one request; none of them is stored: publish fewer messages at a time, or bind fewer subscriptions"
-            );
-            Refusal::new(Reason::LimitReached, text)
+            simulation::reached("publish refused for its work");
+            Limit::PublishWork { topic: publish.topic.to_owned(), count: publish.count() }.into()
         })
     }
 
-    /// Stores what [`check`] let pass in a topic that exists, under its message id if it has one.
+    /// Stores a publish that has passed [`validate`] in an existing topic, and records its message id if it has one.
     pub(super) fn store_checked(
         &mut self,
         (id, routing): (TopicId, &Routing),
         publish: &PublishView<'_>,
-        checked: Checked,
+        checked: ValidatedPublish,
         fragment: u32,
         ctx: &mut Context<'_>,
     ) -> Appended {
         let block = Block {
-            timed: checked.timed,
+            has_timed_messages: checked.timed,
             ..Block::new(fragment, checked.count, publish.fragment_bytes, ctx)
         };
-        let appended = self.store(publish.runs, block, routing, ctx);
-        // One that was discarded can be published again under its id.
+        let appended = self.append_and_forward(publish.runs, block, routing, ctx);
+        // The id of a discarded message is not recorded, so that the message can be published again.
         if let Some(message_id) = checked.message_id.filter(|_| appended.discarded.is_empty()) {
-            self.remember(id, message_id, &appended, ctx);
+            self.remember_message_id(id, message_id, &appended, ctx);
         }
         appended
     }
 
-    /// What a publish was answered when it came the first time, if its topic still knows its message id.
+    /// The original result of a publish, if its message id is within the topic's deduplication window.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` when it has more messages: the topic cannot know one of them and store the others.
-    pub(super) fn published_before(
+    /// `INVALID_ARGUMENT` if a publish with an id has several messages: the topic cannot skip one of them and store the
+    /// others.
+    pub(super) fn original_result(
         &self,
         topic: &str,
-        Checked { count, message_id, .. }: Checked,
+        ValidatedPublish { count, message_id, .. }: ValidatedPublish,
         ctx: &Context<'_>,
-    ) -> Result<Option<Appended>, Refusal> {
-        let Some((message_id, state, window)) = self.window_of(topic, message_id) else { return Ok(None) };
+    ) -> Result<Option<Appended>, OpError> {
+        let Some((message_id, state, window)) = self.deduplication_window(topic, message_id) else {
+            return Ok(None);
+        };
         if count > 1 {
-            return Err(invalid(format!(
-                "topic {topic} knows messages by their ids, and the publish to it has {count} messages and an id among them: publish each message with an id by itself"
-            )));
+            return Err(Invalid::MessageIdInBatch { topic: topic.to_owned(), count }.into());
         }
         let known = state.message_ids.find(message_id, window, ctx.now);
-        Ok(known.filter(|_| !probe::planted("a message id is not known again")).map(Remembered::again))
+        Ok(known
+            .filter(|_| !simulation::bug_enabled("a duplicate message ID is not detected"))
+            .map(MessageIdRecord::duplicate_reply))
     }
 
-    /// Whether the topic can remember one message id more, after `more` others.
-    pub(super) fn check_room_for_id(
+    /// Checks that the topic has room for one more message id, in addition to `pending` other new ids.
+    pub(super) fn check_message_id_limit(
         &self,
         topic: &str,
-        Checked { message_id, .. }: Checked,
-        more: usize,
+        ValidatedPublish { message_id, .. }: ValidatedPublish,
+        pending: usize,
         ctx: &Context<'_>,
-    ) -> Result<(), Refusal> {
-        let Some((_, state, window)) = self.window_of(topic, message_id) else { return Ok(()) };
+    ) -> Result<(), OpError> {
+        let Some((_, state, window)) = self.deduplication_window(topic, message_id) else { return Ok(()) };
         let max = ctx.limits.message_ids_max;
-        if state.message_ids.within(window, ctx.now) + more as u64 >= u64::from(max) {
-            let text = format!(
-                "topic {topic} remembers {max} message ids already, which is the limit: publish slower, or choose a shorter window"
-            );
-            return Err(Refusal::new(Reason::LimitReached, text));
+        if state.message_ids.count_within(window, ctx.now) + pending as u64 >= u64::from(max) {
+            return Err(Limit::MessageIds { topic: topic.to_owned(), max }.into());
         }
         Ok(())
     }
 
-    /// The id, its topic and that topic's window, if there are these.
-    pub(super) fn window_of(
+    /// The message id, the topic and its deduplication window. `None` unless the publish has an id and the topic exists
+    /// and deduplicates.
+    pub(super) fn deduplication_window(
         &self,
         topic: &str,
         message_id: Option<KeyHash>,
@@ -150,66 +153,69 @@ impl Shard {
         Some((message_id, state, state.config.message_id_window?))
     }
 
-    /// Appends a block to one topic and gives its messages to subscriptions. `routes` and `onward`: which of them go to which
-    /// subscription, and which go on to other topics, where the caller stores them.
-    pub(crate) fn store_in(
+    /// Appends a block to one topic and routes its messages to subscriptions.
+    ///
+    /// `routes` says which messages go to which subscription. `forwarded` lists the messages that the caller stores in
+    /// other topics.
+    pub(crate) fn append_and_route(
         &mut self,
         id: TopicId,
         runs: Runs<'_>,
         mut block: Block,
-        (routes, onward): (&[Route], &[Stretch]),
+        (routes, forwarded): (&[Route], &[MessageRange]),
         ctx: &mut Context<'_>,
     ) -> Appended {
         let Some(topic) = self.topics.get_mut(&id) else { return Appended::default() };
         let (first_offset, count, ttl) = (topic.next_offset, block.count, topic.config.ttl);
         let is_cycle =
             |id: &SubscriptionId| self.subscriptions.get(id).is_some_and(|s| block.is_cycle(&s.name));
-        let matched = match block.is_dead() {
+        let matched = match block.is_dead_letter() {
             true => routes.iter().filter(|(id, _)| !is_cycle(id)).copied().collect(),
             false => Cow::Borrowed(routes),
         };
-        // A subscription that is catching up receives its messages later, from its cursor.
-        let routes = match topic.catching_up.is_empty() {
+        // A subscription that is backfilling receives these messages later, when its cursor reaches them.
+        let routes = match topic.backfills.is_empty() {
             true => Cow::Borrowed(&*matched),
-            false => matched.iter().filter(|(id, _)| !topic.catching_up.contains_key(id)).copied().collect(),
+            false => matched.iter().filter(|(id, _)| !topic.backfills.contains_key(id)).copied().collect(),
         };
-        block.live = routes.iter().map(|(_, (_, n))| n).sum();
-        let weighs = |id| self.subscriptions.get(id).is_some_and(Subscription::weighs);
-        block.weighed = self.limited.weighing > 0 && routes.iter().any(|(id, _)| weighs(id));
+        block.unsettled = routes.iter().map(|(_, (_, n))| n).sum();
+        let tracks_bytes = |id| self.subscriptions.get(id).is_some_and(Subscription::tracks_bytes);
+        block.byte_accounted =
+            self.backlog_limits.tracking_bytes > 0 && routes.iter().any(|(id, _)| tracks_bytes(id));
         topic.next_offset += u64::from(count);
         ctx.touch(RowKey::Topic(id));
-        let settled = !topic.settled.is_empty();
-        if block.live > 0 || topic.keeps_settled() {
+        let settled = !topic.settled_blocks.is_empty();
+        if block.unsettled > 0 || topic.retains_settled() {
             let index = block.index;
             if topic.append(first_offset, block, ctx.dirty) {
-                *self.entries.entry(index).or_default() += 1;
+                *self.blocks_per_entry.entry(index).or_default() += 1;
                 if index != ctx.id.index {
-                    ctx.shared.insert(index);
+                    ctx.entries_with_new_blocks.insert(index);
                 }
             }
         }
-        topic.note_keys(first_offset, runs, ctx);
-        // Retention has nothing to look at where nothing settled is kept.
-        if settled || !topic.settled.is_empty() {
-            ctx.topics.insert(id);
+        topic.index_keys(first_offset, runs, ctx);
+        // Retention needs to run only if the topic has, or had, retained settled messages.
+        if settled || !topic.settled_blocks.is_empty() {
+            ctx.changed_topics.insert(id);
         }
         let mut discarded = Vec::new();
-        if !topic.is_retained() {
-            let keyed = if topic.is_compacted() { keyed(runs) } else { Vec::new() };
-            discarded = uncovered(&matched, &keyed, count);
-            topic.unrouted += without(&discarded, onward).iter().map(|(_, count)| count).sum::<u64>();
+        if !topic.has_retention() {
+            let keyed_ranges = if topic.is_compacted() { keyed_ranges(runs) } else { Vec::new() };
+            discarded = uncovered_ranges(&matched, &keyed_ranges, count);
+            topic.unrouted += difference(&discarded, forwarded).iter().map(|(_, count)| count).sum::<u64>();
         }
-        if !topic.catching_up.is_empty() {
-            self.wake_catching_up(id, first_offset);
+        if !topic.backfills.is_empty() {
+            self.wake_backfills(id, first_offset);
         }
         let routed = routes.chunk_by(|a, b| a.0 == b.0).count();
-        self.hand_out((id, first_offset), &routes, runs, ttl, ctx);
+        self.route_to_subscriptions((id, first_offset), &routes, runs, ttl, ctx);
         let routed = u32::try_from(routed).unwrap_or(u32::MAX);
-        Appended { first_offset, count, routed, duplicate_of: None, discarded: ranges(&discarded) }
+        Appended { first_offset, count, routed, duplicate_of: None, discarded: discarded_ranges(&discarded) }
     }
 
-    /// Gives subscriptions what they selected of messages that are stored from an offset on.
-    fn hand_out(
+    /// Adds newly stored messages, which start at `first_offset`, to the subscriptions that they are routed to.
+    fn route_to_subscriptions(
         &mut self,
         (id, first_offset): (TopicId, u64),
         routes: &[Route],
@@ -217,103 +223,91 @@ impl Shard {
         ttl: Option<Duration>,
         ctx: &mut Context<'_>,
     ) {
-        let timed = !routes.is_empty() && runs.into_iter().any(|run| run.options.have_times());
+        let timed = !routes.is_empty() && runs.into_iter().any(|run| run.options.has_timing());
         let (mut numbered, mut plain) = (None, None);
         let common_label = MessageOptions::default().label(ctx.now, ttl);
         for routes in routes.chunk_by(|a, b| a.0 == b.0) {
-            if first_offset % 50 == 49 && probe::planted("one publish in fifty is not routed") {
+            if first_offset % 50 == 49 && simulation::bug_enabled("one publish in fifty is not routed") {
                 continue;
             }
             let subscription = routes.first().and_then(|(id, _)| self.subscriptions.get_mut(id));
             let Some(subscription) = subscription else { continue };
-            let run = |(start, count): Stretch, label| Ready {
+            let run = |(start, count): MessageRange, label| ReadyRun {
                 topic: id,
                 offset: first_offset + start,
                 count,
                 attempts: 0,
                 label,
             };
-            let differ = timed
-                || (subscription.config.looks_at_options()
-                    && !*plain.get_or_insert_with(|| runs.into_iter().all(|run| run.options.is_plain())));
-            for (_, stretch) in routes.iter().copied() {
-                if subscription.weighs() {
-                    subscription.weigh(self.topics.get(&id), (first_offset + stretch.0, stretch.1));
+            let labels_differ = timed
+                || (subscription.config.routes_by_options()
+                    && !*plain.get_or_insert_with(|| runs.into_iter().all(|run| run.options.is_default())));
+            for (_, range) in routes.iter().copied() {
+                if subscription.tracks_bytes() {
+                    subscription.add_backlog_bytes(self.topics.get(&id), (first_offset + range.0, range.1));
                 }
-                if !differ {
-                    subscription.route(run(stretch, common_label), ctx.now, ctx);
+                if !labels_differ {
+                    subscription.enqueue(run(range, common_label), ctx.now, ctx);
                     continue;
                 }
                 let numbered = numbered.get_or_insert_with(|| NumberedRuns::new(runs));
                 let labelled = |options: MessageOptions| {
-                    (subscription.label(options.label(ctx.now, ttl)), options.due(ctx.now))
+                    (subscription.label(options.label(ctx.now, ttl)), options.delivery_time(ctx.now))
                 };
-                for (start, count, (label, due)) in alike(numbered, stretch, labelled) {
-                    subscription.route(run((start, count), label), due, ctx);
+                for (start, count, (label, due)) in split_by_label(numbered, range, labelled) {
+                    subscription.enqueue(run((start, count), label), due, ctx);
                 }
             }
         }
     }
 }
 
-/// What is claimed of the block is not so: nobody could find the messages again.
-pub(super) fn misfit() -> Refusal {
-    invalid("the fragments of the batch do not make up its block")
-}
-
-/// A publish that is within the limits.
+/// A summary of a publish that has passed [`validate`].
 #[derive(Clone, Copy)]
-pub(super) struct Checked {
+pub(super) struct ValidatedPublish {
     pub(super) count: u32,
-    /// The first that one of its messages has.
+    /// The first message id in the publish, if any.
     pub(super) message_id: Option<KeyHash>,
-    /// Some of its messages have times of their own.
+    /// Whether any message has its own time to live, delivery time or delay.
     timed: bool,
 }
 
-/// Whether a publish is within the limits.
-pub(super) fn check(publish: &PublishView<'_>, ctx: &Context<'_>) -> Result<Checked, Refusal> {
+/// Checks that a publish is well-formed and within the limits.
+pub(super) fn validate(publish: &PublishView<'_>, ctx: &Context<'_>) -> Result<ValidatedPublish, OpError> {
     let (topic, limits) = (publish.topic, ctx.limits);
     let (mut messages, mut least, mut message_id, mut timed) = (Some(0u32), u32::MAX, None, false);
     for RunView { count, options, .. } in publish.runs {
         messages = messages.and_then(|sum| sum.checked_add(count));
         least = least.min(count);
         message_id = message_id.or(Some(options.message_id).filter(|id| id.is_some()));
-        timed |= options.have_times();
-        options.check(ctx.now).map_err(|wrong| invalid(format!("a message to topic {topic} {wrong}")))?;
+        timed |= options.has_timing();
+        options.check(ctx.now).map_err(|problem| Invalid::Message { topic: topic.to_owned(), problem })?;
     }
     if messages == Some(0) || least == 0 {
-        return Err(invalid(format!("the publish to topic {topic} has no message: send at least one")));
+        return Err(Invalid::NoMessages(topic.to_owned()).into());
     }
     let max = limits.publish_messages_max;
     let Some(count) = messages.filter(|count| *count <= max) else {
-        let text = format!("the publish to topic {topic} has more than {max} messages: send it in parts");
-        return Err(Refusal::new(Reason::LimitReached, text));
+        return Err(Limit::PublishMessages { topic: topic.to_owned(), max }.into());
     };
     let (bytes, bytes_max) = (publish.message_bytes_max, limits.message_bytes_max);
     if bytes > bytes_max {
-        let text = format!(
-            "a message to topic {topic} has {bytes} bytes; the limit is {bytes_max}: split it, or store the payload elsewhere"
-        );
-        return Err(Refusal::new(Reason::MessageTooLarge, text));
+        return Err(OpError::MessageTooLarge { topic: topic.to_owned(), bytes, max: bytes_max });
     }
     if (publish.fragment_bytes as usize) < block::fragment_bytes(count as usize, 0) {
-        return Err(invalid(format!(
-            "a fragment of {} bytes cannot hold {count} messages",
-            publish.fragment_bytes
-        )));
+        return Err(Invalid::FragmentTooSmall { bytes: publish.fragment_bytes, count }.into());
     }
-    Ok(Checked { count, message_id, timed })
+    Ok(ValidatedPublish { count, message_id, timed })
 }
 
-/// The parts of a stretch whose messages are alike in what `labelled` says of their options.
-fn alike<T: PartialEq>(
+/// Splits a range into maximal `(start, count, label)` parts whose messages have the same label.
+fn split_by_label<T: PartialEq>(
     runs: &NumberedRuns<'_>,
-    stretch: Stretch,
+    range: MessageRange,
     labelled: impl Fn(MessageOptions) -> T,
 ) -> Vec<(u64, u64, T)> {
     let mut found: Vec<(u64, u64, T)> = Vec::new();
-    for (start, RunView { count, options, .. }) in runs.of(stretch) {
+    for (start, RunView { count, options, .. }) in runs.in_range(range) {
         let (count, label) = (u64::from(count), labelled(options));
         match found.last_mut() {
             Some((_, n, same)) if *same == label => *n += count,
@@ -323,31 +317,32 @@ fn alike<T: PartialEq>(
     found
 }
 
-/// The messages that have a key.
-pub(crate) fn keyed(runs: Runs<'_>) -> Vec<Stretch> {
+/// The ranges of messages that have a key.
+pub(crate) fn keyed_ranges(runs: Runs<'_>) -> Vec<MessageRange> {
     let mut at = 0;
-    let stretch = |run: RunView<'_>| {
+    let range = |run: RunView<'_>| {
         at += u64::from(run.count);
         run.options.key.is_some().then_some((at - u64::from(run.count), u64::from(run.count)))
     };
-    runs.filter_map(stretch).collect()
+    runs.filter_map(range).collect()
 }
 
-/// The messages that went to no subscription, and are not kept as the newest of their key.
-fn uncovered(routes: &[Route], keyed: &[Stretch], count: u32) -> Vec<Stretch> {
-    let whole = (0, u64::from(count));
-    if routes.iter().any(|(_, stretch)| *stretch == whole) {
+/// The ranges of messages that are in neither `routes` nor `keyed`: no subscription receives them, and no key retains
+/// them.
+fn uncovered_ranges(routes: &[Route], keyed_ranges: &[MessageRange], count: u32) -> Vec<MessageRange> {
+    let all = (0, u64::from(count));
+    if routes.iter().any(|(_, range)| *range == all) {
         return Vec::new();
     }
-    let covered = routes.iter().map(|(_, stretch)| stretch).chain(keyed).copied().collect();
-    without(&[whole], &union(covered))
+    let covered = routes.iter().map(|(_, range)| range).chain(keyed_ranges).copied().collect();
+    difference(&[all], &union(covered))
 }
 
-/// Messages of a publish as its answer names them.
-pub(crate) fn ranges(stretches: &[Stretch]) -> Vec<Discarded> {
+/// Converts ranges of messages to the form in which an answer reports them as discarded.
+pub(crate) fn discarded_ranges(ranges: &[MessageRange]) -> Vec<Discarded> {
     // A publish has at most 10,000 messages.
     let small = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
-    stretches.iter().map(|(first, count)| Discarded { first: small(*first), count: small(*count) }).collect()
+    ranges.iter().map(|(first, count)| Discarded { first: small(*first), count: small(*count) }).collect()
 }
 
 #[cfg(test)]
@@ -358,10 +353,10 @@ mod tests {
     fn overlapping_routes_cover_a_message_once() {
         let id = SubscriptionId::new;
         let routes = [(id(1), (0, 3)), (id(1), (5, 2)), (id(2), (2, 4))];
-        assert_eq!(uncovered(&routes, &[], 10), [(7, 3)]);
-        assert_eq!(uncovered(&routes, &[(8, 1)], 10), [(7, 1), (9, 1)]);
-        assert_eq!(uncovered(&[(id(1), (0, 10))], &[(2, 1)], 10), []);
-        assert_eq!(uncovered(&[], &[(2, 1)], 3), [(0, 2)]);
-        assert_eq!(uncovered(&[], &[], 10), [(0, 10)]);
+        assert_eq!(uncovered_ranges(&routes, &[], 10), [(7, 3)]);
+        assert_eq!(uncovered_ranges(&routes, &[(8, 1)], 10), [(7, 1), (9, 1)]);
+        assert_eq!(uncovered_ranges(&[(id(1), (0, 10))], &[(2, 1)], 10), []);
+        assert_eq!(uncovered_ranges(&[], &[(2, 1)], 3), [(0, 2)]);
+        assert_eq!(uncovered_ranges(&[], &[], 10), [(0, 10)]);
     }
 }

@@ -1,40 +1,38 @@
-//! Appends messages to several topics, in the order of one publisher.
+//! Applies the publishes of one publisher to several topics, in order.
 
-use super::invalid;
-use super::publish::misfit;
-use crate::applied::{Answer, Reply};
-use crate::publishes::Publishes;
+use crate::op::applied::{Answer, Reply};
+use crate::op::publishes::Publishes;
+use crate::op_error::{Invalid, Limit};
 use crate::shard::{Context, Shard};
-use quorate_types::probe;
-use quorate_types::{Reason, Refusal};
+use quorate_types::simulation;
 
 impl Shard {
-    /// `fragment`: byte position of the first publish's fragment in the entry's block, which those of the others follow;
-    /// `None` as for a publish. What is refused here is refused as a whole; each publish is then on its own.
+    /// `fragment` is the byte position of the first publish's fragment in the entry's block; the other fragments follow
+    /// it. It is `None` if the fragment lengths of the batch do not add up to its block.
+    ///
+    /// The initial checks refuse the entire operation. After them, each publish succeeds or fails independently.
     pub(crate) fn publish_each(
         &mut self,
         publishes: &Publishes,
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let mut at = fragment.ok_or_else(misfit)?;
+        let mut at = fragment.ok_or(Invalid::FragmentMismatch)?;
         if publishes.count() == 0 {
-            return Err(invalid("the publish is to no topic: name at least one"));
+            return Err(Invalid::NoTopics.into());
         }
         let max = ctx.limits.publish_messages_max;
         if publishes.size() > u64::from(max) {
             let topics = publishes.count();
-            let text =
-                format!("the publish to {topics} topics has more than {max} messages: send it in parts");
-            return Err(Refusal::new(Reason::LimitReached, text));
+            return Err(Limit::PublishEachMessages { topics, max }.into());
         }
         let mut outcomes = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
         for publish in publishes.iter() {
             outcomes.push(self.append(&publish, at, ctx));
-            // All of them lie within the block: that they make it up was checked for the entry.
+            // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             at = at.saturating_add(publish.fragment_bytes);
         }
-        probe::sometimes("publish to several topics");
+        simulation::reached("publish to several topics");
         Ok(Answer::PublishedEach { outcomes, log_id: ctx.id })
     }
 }

@@ -1,34 +1,32 @@
-//! Sets a quota, or replaces it.
+//! Creates or replaces a quota.
 
-use super::{invalid, limit};
-use crate::applied::{Answer, Reply};
-use crate::quota::{Quota, QuotaOf};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Invalid, Limit};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::System;
+use crate::system::quota::{Quota, QuotaTarget};
 
 impl System {
-    /// A row has a number, for its key is made of numbers: the lowest one that is free.
-    pub(crate) fn put_quota(&mut self, of: &QuotaOf, quota: Quota, ctx: &mut Context<'_>) -> Reply {
-        if !quota.is_sound() {
-            return Err(invalid(
-                "a quota has at least one bound, and none is 0: set one, or delete the quota",
-            ));
+    /// Row keys consist of numbers, so a new quota is assigned the lowest unused number.
+    pub(crate) fn put_quota(&mut self, target: &QuotaTarget, quota: Quota, ctx: &mut Context<'_>) -> Reply {
+        if !quota.is_valid() {
+            return Err(Invalid::EmptyQuota.into());
         }
-        if let QuotaOf::User(name) = of
-            && !(1..=QuotaOf::USER_BYTES_MAX).contains(&name.len())
+        if let QuotaTarget::User(name) = target
+            && !(1..=QuotaTarget::USER_BYTES_MAX).contains(&name.len())
         {
-            return Err(invalid(format!("a user's name has 1 to {} bytes", QuotaOf::USER_BYTES_MAX)));
+            return Err(Invalid::QuotaUserName { max: QuotaTarget::USER_BYTES_MAX }.into());
         }
-        let known = self.quota_number(of);
+        let known = self.quota_number(target);
         if known.is_none() && self.quotas.len() >= Quota::COUNT_MAX {
-            return Err(limit("the number of quotas", Quota::COUNT_MAX));
+            return Err(Limit::Quotas { max: Quota::COUNT_MAX }.into());
         }
         let free = || (1..).find(|number| !self.quotas.contains_key(number)).unwrap_or(u64::MAX);
         let number = known.unwrap_or_else(free);
-        self.quotas.insert(number, (of.clone(), quota));
+        self.quotas.insert(number, (target.clone(), quota));
         ctx.touch(RowKey::Quota(number));
-        Self::changed(&mut ctx.effects);
+        Self::notify_placement_changed(&mut ctx.effects);
         Ok(Answer::Done)
     }
 }

@@ -1,13 +1,15 @@
-//! A node is to go: what it has goes to others first, and then it is forgotten.
+//! Removes a node in two steps: it is marked as leaving, and it is forgotten once its replicas have moved to other
+//! nodes.
 
-use super::no_node;
-use crate::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::OpError;
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::{REPLICAS, System};
-use quorate_types::{NodeId, Reason, Refusal};
+use quorate_types::NodeId;
 
-/// So many lives are remembered that may not come back. The lowest ids give way: nobody has had so many nodes.
+/// The most removed incarnations that are remembered so that they cannot rejoin. No real cluster reaches this number;
+/// beyond it, the lowest node ids are forgotten.
 const REMOVED_MAX: usize = 1_000;
 
 impl System {
@@ -16,24 +18,21 @@ impl System {
             if self.removed.contains_key(&node) {
                 return Ok(Answer::Done);
             }
-            return Err(no_node(node));
+            return Err(OpError::NodeNotFound(node));
         }
         if self.is_leaving(node) {
             return Ok(Answer::Done);
         }
         let left = self.nodes.keys().filter(|n| **n != node && !self.is_leaving(**n)).count();
-        // One that was sent elsewhere on its way is on more nodes for a while.
+        // A group whose move was redirected is temporarily on more than `REPLICAS` nodes.
         let replicas =
             self.placements.values().map(|p| p.nodes.len().min(REPLICAS)).max().unwrap_or(1).max(1);
         if left < replicas {
-            let text = format!(
-                "without node {node} the cluster has {left} nodes that stay, and groups have {replicas} replicas, which are to be on as many: let another node come in first (`quorate serve --join`), then remove this one or replace it"
-            );
-            return Err(Refusal::new(Reason::QuorumAtRisk, text));
+            return Err(OpError::TooFewNodes { node, remaining: left, replicas });
         }
         self.places.entry(node).or_default().leaving = true;
-        ctx.touch(RowKey::Place(node));
-        Self::changed(&mut ctx.effects);
+        ctx.touch(RowKey::NodeStatus(node));
+        Self::notify_placement_changed(&mut ctx.effects);
         Ok(Answer::Done)
     }
 
@@ -41,25 +40,24 @@ impl System {
         let Some(record) = self.nodes.get(&node).filter(|_| self.is_leaving(node)) else {
             return Ok(Answer::Done);
         };
-        if let Some(group) = self.placements.keys().find(|group| self.is_on(**group, node)) {
-            let text = format!("group {group} has a replica on node {node} still: it moves first");
-            return Err(Refusal::new(Reason::QuorumAtRisk, text));
+        if let Some(group) = self.placements.keys().find(|group| self.has_replica_on(**group, node)) {
+            return Err(OpError::NodeHasReplica { node, group: *group });
         }
         self.removed.insert(node, record.incarnation);
-        ctx.touch(RowKey::Removed(node));
+        ctx.touch(RowKey::RemovedNode(node));
         self.nodes.remove(&node);
         ctx.touch(RowKey::Node(node));
         self.places.remove(&node);
-        ctx.touch(RowKey::Place(node));
+        ctx.touch(RowKey::NodeStatus(node));
         if self.removed.len() > REMOVED_MAX
             && let Some((lowest, _)) = self.removed.pop_first()
         {
-            ctx.touch(RowKey::Removed(lowest));
+            ctx.touch(RowKey::RemovedNode(lowest));
         }
         if self.drain.is_some_and(|drain| drain.node == node) {
-            self.free_slot(ctx);
+            self.release_drain_slot(ctx);
         }
-        Self::changed(&mut ctx.effects);
+        Self::notify_placement_changed(&mut ctx.effects);
         Ok(Answer::Done)
     }
 }

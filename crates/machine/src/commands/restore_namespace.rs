@@ -1,21 +1,22 @@
-//! Creates a namespace that is closed until it is restored, opens it, or gives it up.
+//! The system group's part of a restore: creates a namespace that is closed to clients, and later opens it or aborts
+//! the restore.
 
-use super::invalid;
-use crate::applied::{Answer, Reply};
-use crate::backup::{NamespaceRestore, RestoreToken, closed};
+use crate::backup::{NamespaceRestore, RestoreToken};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Invalid, OpError};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::System;
-use quorate_types::{NamespaceId, NamespaceName, Reason, Refusal, Shards, probe};
+use quorate_types::{NamespaceId, NamespaceName, Shards, simulation};
 
 impl System {
     pub(crate) fn restore_namespace(&mut self, restore: &NamespaceRestore, ctx: &mut Context<'_>) -> Reply {
         match restore {
-            NamespaceRestore::Begin { namespace, shards, token, emptied } => {
-                self.begin_restore((namespace, *shards), *token, *emptied, ctx)
+            NamespaceRestore::Begin { namespace, shards, token, replaces } => {
+                self.begin_restore((namespace, *shards), *token, *replaces, ctx)
             }
             NamespaceRestore::Open { id, token } => self.open_restored(*id, token, ctx),
-            NamespaceRestore::GiveUp { id } => self.give_up_restore(*id, ctx),
+            NamespaceRestore::Abort { id } => self.abort_restore(*id, ctx),
         }
     }
 
@@ -23,14 +24,12 @@ impl System {
         &mut self,
         (name, shards): (&NamespaceName, u32),
         token: RestoreToken,
-        emptied: Option<(NamespaceId, u64)>,
+        replaces: Option<(NamespaceId, u64)>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        // Clients count on it.
+        // Clients rely on the default namespace having exactly one shard.
         if name.as_str() == NamespaceName::DEFAULT && shards != 1 {
-            return Err(invalid(format!(
-                "namespace {name} has one shard, and the backup {shards}: choose another name"
-            )));
+            return Err(Invalid::DefaultNamespaceShards(shards).into());
         }
         if let Some(known) = self.namespace(name) {
             if self.restoring.get(&known.id) == Some(&token) && known.groups.len() == shards as usize {
@@ -38,13 +37,13 @@ impl System {
                 return Ok(Answer::NamespaceCreated { id, groups, revision });
             }
             self.check_not_restoring(name)?;
-            // Nothing is in it: its shards were closed when they were empty, and nobody has opened them since.
-            if emptied != Some((known.id, known.revision)) {
-                let text = format!("namespace {name} is there already, or was created again meanwhile");
-                return Err(Refusal::new(Reason::NamespaceExists, text));
+            // The existing namespace can be replaced only if its shards were closed while empty and have not been
+            // opened since.
+            if replaces != Some((known.id, known.revision)) {
+                return Err(OpError::RestoreTargetExists(name.clone()));
             }
-            Shards::new(shards).map_err(|wrong| invalid(format!("namespace {name}: {wrong}")))?;
-            self.take_namespace(known.id, ctx);
+            Shards::new(shards).map_err(|_| Invalid::ShardCount(shards))?;
+            self.remove_namespace(known.id, ctx);
         }
         let answer = self.create_namespace(name, shards, ctx)?;
         if let Answer::NamespaceCreated { id, .. } = answer {
@@ -54,53 +53,46 @@ impl System {
         Ok(answer)
     }
 
-    /// That its shards are whole the proposer has seen to: what is whole stays so.
+    /// The proposer has checked that all shards are restored. That cannot change afterwards.
     fn open_restored(&mut self, id: NamespaceId, token: &RestoreToken, ctx: &mut Context<'_>) -> Reply {
         match self.restoring.get(&id) {
             Some(known) if known == token => {
                 self.restoring.remove(&id);
                 ctx.touch(RowKey::RestoredNamespace(id));
-                // Whoever waits for a change of namespaces looks again.
-                Self::changed(&mut ctx.effects);
-                probe::sometimes("restored namespace opened");
+                // Notify the tasks that wait for changes to namespaces.
+                Self::notify_placement_changed(&mut ctx.effects);
+                simulation::reached("restored namespace opened");
                 Ok(Answer::Done)
             }
-            Some(_) => Err(closed()),
-            // Opened by an earlier attempt.
+            Some(_) => Err(OpError::NamespaceRestoring),
+            // This is a retry: an earlier attempt has opened the namespace.
             None if self.namespaces.contains_key(&id) => Ok(Answer::Done),
-            None => {
-                let text = "the namespace was deleted before it was restored: restore it again";
-                Err(Refusal::new(Reason::NamespaceNotFound, text))
-            }
+            None => Err(OpError::RestoreTargetDeleted),
         }
     }
 
-    fn give_up_restore(&mut self, id: NamespaceId, ctx: &mut Context<'_>) -> Reply {
+    fn abort_restore(&mut self, id: NamespaceId, ctx: &mut Context<'_>) -> Reply {
         if self.restoring.remove(&id).is_some() {
             ctx.touch(RowKey::RestoredNamespace(id));
-            let given_up = self.namespaces.get(&id).cloned();
-            self.take_namespace(id, ctx);
-            probe::sometimes("restore given up");
-            // It is always there.
-            if let Some(default) = given_up.filter(|view| view.name.as_str() == NamespaceName::DEFAULT) {
+            let aborted = self.namespaces.get(&id).cloned();
+            self.remove_namespace(id, ctx);
+            simulation::reached("restore given up");
+            // The default namespace must always exist.
+            if let Some(default) = aborted.filter(|view| view.name.as_str() == NamespaceName::DEFAULT) {
                 self.create_namespace(&default.name, 1, ctx)?;
             }
             return Ok(Answer::Done);
         }
         match self.namespaces.contains_key(&id) {
-            true => {
-                let text =
-                    "the namespace was restored meanwhile, and is open: delete it again if it is to go";
-                Err(Refusal::new(Reason::NamespaceChanged, text))
-            }
+            true => Err(OpError::RestoreComplete),
             false => Ok(Answer::Done),
         }
     }
 
-    /// Refuses to do anything with a namespace that is being restored.
-    pub(crate) fn check_not_restoring(&self, name: &NamespaceName) -> Result<(), Refusal> {
+    /// Refuses an operation on a namespace that is being restored.
+    pub(crate) fn check_not_restoring(&self, name: &NamespaceName) -> Result<(), OpError> {
         match self.names.get(name).is_some_and(|id| self.restoring.contains_key(id)) {
-            true => Err(closed()),
+            true => Err(OpError::NamespaceRestoring),
             false => Ok(()),
         }
     }

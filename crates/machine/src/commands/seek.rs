@@ -1,60 +1,60 @@
-//! Moves a subscription to another place of its topics.
+//! Moves a subscription to another point in its topics: an offset, a time or a mark.
 
-use super::bind::begin;
-use super::{invalid, no_mark};
-use crate::applied::{Answer, Reply};
+use super::bind::start_offset;
+use super::mark_not_found;
+use crate::op::applied::{Answer, Reply};
 use crate::op::{SeekTo, Start};
+use crate::op_error::{Invalid, OpError};
 use crate::shard::{Context, Mark, Shard, Subscription, Topic};
-use quorate_types::probe;
-use quorate_types::{Refusal, SubscriptionName, TopicId};
+use quorate_types::simulation;
+use quorate_types::{SubscriptionName, TopicId};
 
 impl Shard {
-    /// The topics are held from their new starts on before anything lets go of them: what is unsettled now, and lies behind
-    /// the start, comes again.
+    /// Starts the backfill of each topic before the queue is purged. The backfill retains the messages from the new
+    /// start on, so currently unsettled messages after that start are delivered again.
     pub(crate) fn seek(&mut self, name: &SubscriptionName, to: &SeekTo, ctx: &mut Context<'_>) -> Reply {
         let id = self.subscription_id(name)?;
         let starts = match self.subscriptions.get(&id) {
-            Some(subscription) => self.starts(subscription, to)?,
+            Some(subscription) => self.seek_offsets(subscription, to)?,
             None => return Ok(Answer::Done),
         };
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
-        let ledger = subscription.ledger;
-        let messages = ledger.ready + ledger.leased + ledger.delayed;
+        let messages = subscription.backlog();
         if messages > 0 {
-            probe::sometimes("sought with messages unsettled");
+            simulation::reached("seek with unsettled messages");
             subscription.purge_below = subscription.next_position;
-            subscription.purge_leases = !probe::planted("a seek leaves leases");
+            subscription.leases_revoked = !simulation::bug_enabled("a seek does not revoke leases");
         }
         ctx.touch_subscription(id);
         for (topic, start) in starts {
-            self.catch_up_anew((topic, id), start, ctx);
+            self.restart_backfill((topic, id), start, ctx);
         }
-        self.begin_emptying(id, ctx);
+        self.start_purge(id, ctx);
         Ok(Answer::Purged { messages })
     }
 
-    /// Where each topic begins that is bound to the subscription.
-    fn starts(&self, subscription: &Subscription, to: &SeekTo) -> Result<Vec<(TopicId, u64)>, Refusal> {
+    /// The new start offset in each topic that is bound to the subscription.
+    fn seek_offsets(&self, subscription: &Subscription, to: &SeekTo) -> Result<Vec<(TopicId, u64)>, OpError> {
         let topics = self.bound_topics(subscription);
         match to {
-            SeekTo::Start(Start::Offset(offset)) if topics.len() != 1 => Err(invalid(format!(
-                "subscription {} is bound to {} topics, and {offset} is an offset of one: seek to a time or a mark",
-                subscription.name,
-                topics.len()
-            ))),
+            SeekTo::Start(Start::Offset(_)) if topics.len() != 1 => {
+                Err(Invalid::SeekOffset { subscription: subscription.name.clone(), topics: topics.len() }
+                    .into())
+            }
             SeekTo::Start(start) => {
-                topics.into_iter().map(|topic| Ok((topic.id, begin(topic, *start)?))).collect()
+                topics.into_iter().map(|topic| Ok((topic.id, start_offset(topic, *start)?))).collect()
             }
             SeekTo::Mark(name) => {
-                let mark = subscription.marks.get(name).ok_or_else(|| no_mark(&subscription.name, name))?;
-                Ok(topics.into_iter().map(|topic| (topic.id, marked(topic, mark))).collect())
+                let mark =
+                    subscription.marks.get(name).ok_or_else(|| mark_not_found(&subscription.name, name))?;
+                Ok(topics.into_iter().map(|topic| (topic.id, offset_from_mark(topic, mark))).collect())
             }
         }
     }
 }
 
-/// Where a topic begins that may have been bound when the mark was made.
-fn marked(topic: &Topic, mark: &Mark) -> u64 {
+/// The start offset of a topic for a seek to a mark. A topic that is not in the mark starts with its next message.
+fn offset_from_mark(topic: &Topic, mark: &Mark) -> u64 {
     let offset = mark.offset(topic.id).unwrap_or(topic.next_offset);
     offset.max(topic.first_offset())
 }

@@ -1,81 +1,93 @@
-//! Ends leases (ack, nack, reject, release) or extends them.
+//! The settle operation: a consumer acks, nacks, rejects or releases messages that are leased to it, or extends their
+//! leases.
+//!
+//! Every message of a subscription has a position. A lease covers consecutive positions that were delivered to one
+//! consumer in the same attempt. A settlement names a range of positions, which can include several leases or parts of
+//! leases. Messages in the range that the consumer does not hold are counted as stale and left unchanged.
 
-use super::{invalid, unknown_consumer};
-use crate::applied::{Answer, Reply, SettleResult};
-use crate::backoff::Backoff;
-use crate::ended::Outcome;
-use crate::provenance::DeathReason;
-use crate::settlement::{Settlement, Verdict};
-use crate::shard::{Context, Ending, Lease, STEPS_PER_LEASE, Shard, Subscription, Taken};
-use quorate_types::probe;
-use quorate_types::{ConsumerId, Millis, Reason, Refusal, SubscriptionId};
+use crate::config::backoff::Backoff;
+use crate::message::finished::Outcome;
+use crate::message::provenance::DeathReason;
+use crate::op::applied::{Answer, Reply, SettleResult};
+use crate::op::settlement::{Settlement, Verdict};
+use crate::op_error::{Invalid, Limit, OpError};
+use crate::shard::{Context, Lease, LeaseEndReason, LeasePart, STEPS_PER_LEASE, Shard, Subscription};
+use quorate_types::simulation;
+use quorate_types::{ConsumerId, Millis, SubscriptionId};
 use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
 
-/// Leases that the ranges of one operation may reach, overlaps counted: all that a consumer can hold, and each of them once more where a
-/// range ends in the middle of it.
-const REACH_MAX: u64 = 20_000;
+/// The most leases that the ranges of one request may cover in total, counting overlaps, so that a request cannot stall
+/// the state machine. Twice the largest credit: each lease of a consumer can be counted once more where a range ends
+/// inside it.
+const LEASES_COVERED_MAX: u64 = 20_000;
 
 impl Shard {
     pub(crate) fn settle(
         &mut self,
-        id: ConsumerId,
+        consumer_id: ConsumerId,
         settlements: &[Settlement],
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let subscription = self.consumers.get(&id).ok_or_else(|| unknown_consumer(id))?.subscription;
-        self.take_back_overtaken(subscription, ctx);
-        let leases = self.consumers.get(&id).map_or(0, |consumer| consumer.leases.len() as u64);
-        check(settlements.iter().map(|s| (s, leases)), ctx)?;
+        let subscription_id =
+            self.consumers.get(&consumer_id).ok_or(OpError::ConsumerNotFound(consumer_id))?.subscription;
+        // An earlier operation in the same log entry may have requeued a message. Later messages with the same key are
+        // redelivered after it, so the consumer can no longer settle them.
+        self.revoke_out_of_order_leases(subscription_id, ctx);
+        let leases =
+            self.consumers.get(&consumer_id).map_or(0, |consumer| consumer.lease_starts.len() as u64);
+        validate(settlements.iter().map(|s| (s, leases)), ctx)?;
         let mut results = Vec::with_capacity(settlements.len());
         for settlement in settlements {
-            // An earlier settlement may have returned a message. Later messages of its key must not be completed before it.
-            if !settlement.verdict.returns_message() {
-                self.take_back_overtaken(subscription, ctx);
+            // An earlier settlement may have requeued a message. Later messages with its key must not be finished
+            // before it.
+            if !settlement.verdict.requeues_message() {
+                self.revoke_out_of_order_leases(subscription_id, ctx);
             }
-            results.push(self.settle_one(id, subscription, settlement, ctx));
+            results.push(self.settle_range(consumer_id, subscription_id, settlement, ctx));
         }
-        ctx.touch_subscription(subscription);
+        ctx.touch_subscription(subscription_id);
         Ok(Answer::Settled { results })
     }
 
-    pub(super) fn settle_one(
+    pub(super) fn settle_range(
         &mut self,
-        id: ConsumerId,
-        subscription: SubscriptionId,
-        s: &Settlement,
+        consumer_id: ConsumerId,
+        subscription_id: SubscriptionId,
+        settlement: &Settlement,
         ctx: &mut Context<'_>,
     ) -> SettleResult {
-        let asked = (s.last - s.first).saturating_add(1);
+        let requested = (settlement.last - settlement.first).saturating_add(1);
         let mut settled = 0;
-        for position in self.leases_in(id, s.first, s.last) {
-            settled += self.settle_lease(id, subscription, position, s, ctx);
+        for position in self.candidate_leases(consumer_id, settlement.first, settlement.last) {
+            settled += self.settle_lease(consumer_id, subscription_id, position, settlement, ctx);
         }
-        SettleResult { settled, stale: asked - settled }
+        SettleResult { settled, stale: requested - settled }
     }
 
-    /// Whether all of a settlement's range is leased to the consumer in that attempt.
+    /// Checks that the consumer holds every message of the range in the given attempt. A commit checks all of its
+    /// settlements before it changes anything.
     ///
     /// # Errors
-    /// The first position that is not.
-    pub(super) fn check_held(
+    /// The first position that the consumer does not hold.
+    pub(super) fn check_leased(
         &self,
-        id: ConsumerId,
-        subscription: SubscriptionId,
-        s: &Settlement,
+        consumer_id: ConsumerId,
+        subscription_id: SubscriptionId,
+        settlement: &Settlement,
     ) -> Result<(), u64> {
-        let mut next = s.first;
-        for position in self.leases_in(id, s.first, s.last) {
-            let state = self.subscriptions.get(&subscription).filter(|s| !s.purge_leases);
-            let Some(lease) = state.and_then(|s| s.leases.get(&position)) else { break };
+        let mut next = settlement.first;
+        for position in self.candidate_leases(consumer_id, settlement.first, settlement.last) {
+            let subscription = self.subscriptions.get(&subscription_id).filter(|s| !s.leases_revoked);
+            let Some(lease) = subscription.and_then(|s| s.leases.get(&position)) else { break };
             let end = position + lease.count;
             if end <= next {
                 continue;
             }
-            if position > next || lease.attempt != s.attempt || self.is_doomed(lease.topic) {
+            if position > next || lease.attempt != settlement.attempt || self.is_deleting(lease.topic) {
                 break;
             }
-            if end > s.last {
+            if end > settlement.last {
                 return Ok(());
             }
             next = end;
@@ -83,134 +95,154 @@ impl Shard {
         Err(next)
     }
 
-    /// Where the consumer's leases begin that may hold messages of `first..=last`.
-    pub(crate) fn leases_in(&self, id: ConsumerId, first: u64, last: u64) -> Vec<u64> {
-        let Some(consumer) = self.consumers.get(&id) else { return Vec::new() };
-        let before = consumer.leases.range(..=first).next_back();
-        before.into_iter().chain(consumer.leases.range((Excluded(first), Included(last)))).copied().collect()
+    /// Start positions of the consumer's leases that can overlap `first..=last`. The first lease may end before
+    /// `first`.
+    pub(crate) fn candidate_leases(&self, consumer_id: ConsumerId, first: u64, last: u64) -> Vec<u64> {
+        let Some(consumer) = self.consumers.get(&consumer_id) else { return Vec::new() };
+        let before = consumer.lease_starts.range(..=first).next_back();
+        before
+            .into_iter()
+            .chain(consumer.lease_starts.range((Excluded(first), Included(last))))
+            .copied()
+            .collect()
     }
 
-    /// Ends, or extends, what of one lease is in the settlement's range; 0 if it is of another attempt or of a deleted
-    /// topic, or from before the subscription was moved.
+    /// Settles the part of one lease that lies in the settlement's range, and returns the number of messages settled.
+    ///
+    /// Returns 0 if the settlement is stale: the lease belongs to another delivery attempt, the topic was deleted, or a
+    /// seek moved the subscription.
     fn settle_lease(
         &mut self,
-        id: ConsumerId,
-        subscription: SubscriptionId,
+        consumer_id: ConsumerId,
+        subscription_id: SubscriptionId,
         position: u64,
-        s: &Settlement,
+        settlement: &Settlement,
         ctx: &mut Context<'_>,
     ) -> u64 {
-        let state = self.subscriptions.get(&subscription).filter(|s| !s.purge_leases);
-        let held = state.and_then(|s| s.leases.get(&position));
-        let any_attempt = probe::planted("ignore the attempt of a settle");
-        let stale = |held: &Lease| held.attempt != s.attempt && !any_attempt;
-        if held.is_none_or(|held| stale(held) || self.is_doomed(held.topic)) {
-            probe::sometimes("stale lease refused");
+        let subscription = self.subscriptions.get(&subscription_id).filter(|s| !s.leases_revoked);
+        let lease = subscription.and_then(|s| s.leases.get(&position));
+        let ignore_attempt = simulation::bug_enabled("ignore the attempt number of a settlement");
+        let stale = |lease: &Lease| lease.attempt != settlement.attempt && !ignore_attempt;
+        if lease.is_none_or(|lease| stale(lease) || self.is_deleting(lease.topic)) {
+            simulation::reached("stale lease refused");
             return 0;
         }
-        let Some(state) = self.subscriptions.get_mut(&subscription) else { return 0 };
-        if s.verdict == Verdict::Extend
-            && let Some(count) = state.extended_already(position, s, ctx.now)
+        let Some(subscription) = self.subscriptions.get_mut(&subscription_id) else { return 0 };
+        if settlement.verdict == Verdict::Extend
+            && let Some(count) = subscription.already_extended_count(position, settlement, ctx.now)
         {
             return count;
         }
-        let Some(taken) = state.take_lease(position, (s.first, s.last), ctx) else { return 0 };
-        let lease = taken.lease;
-        let place = (subscription, taken.position);
-        match s.verdict {
-            Verdict::Ack => self.conclude(subscription, &lease, Outcome::Acked, ctx),
-            Verdict::Nack if probe::planted("a nack is an ack") => state.ledger.acked += lease.count,
-            Verdict::Nack => self.give_back(place, &lease, lease.count, Ending::Failed, ctx),
+        let Some(part) = subscription.take_lease_part(position, (settlement.first, settlement.last), ctx)
+        else {
+            return 0;
+        };
+        let lease = part.lease;
+        let place = (subscription_id, part.position);
+        match settlement.verdict {
+            Verdict::Ack => self.finish_messages(subscription_id, &lease, Outcome::Acked, ctx),
+            Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
+                subscription.counters.acked += lease.count
+            }
+            Verdict::Nack => self.requeue(place, &lease, lease.count, LeaseEndReason::Failed, ctx),
             Verdict::NackAfter { delay_ms } => {
-                let ending = Ending::Postponed(Duration::from_millis(u64::from(delay_ms)));
-                self.give_back(place, &lease, lease.count, ending, ctx);
+                let ending = LeaseEndReason::FailedWithDelay(Duration::from_millis(u64::from(delay_ms)));
+                self.requeue(place, &lease, lease.count, ending, ctx);
             }
             Verdict::Release => {
-                probe::sometimes("message released");
-                self.give_back(place, &lease, 0, Ending::Gone, ctx);
+                simulation::reached("message released");
+                self.requeue(place, &lease, 0, LeaseEndReason::Detached, ctx);
             }
-            Verdict::Reject => self.give_up(place, &lease, DeathReason::Rejected, ctx),
-            Verdict::Extend => return self.extend(subscription, &taken, ctx),
+            Verdict::Reject => self.dead_letter_or_drop(place, &lease, DeathReason::Rejected, ctx),
+            // The consumer keeps the messages, so it gets no credit back.
+            Verdict::Extend => return self.extend_lease(subscription_id, &part, ctx),
         }
-        self.credit_back((subscription, id), taken.gone, taken.begun, lease.count);
+        self.restore_credit(
+            (subscription_id, consumer_id),
+            part.removed_start,
+            part.added_start,
+            lease.count,
+        );
         lease.count
     }
 
-    /// What was taken of a lease is leased on, for a whole timeout from now.
-    fn extend(&mut self, id: SubscriptionId, taken: &Taken, ctx: &mut Context<'_>) -> u64 {
-        let Some(state) = self.subscriptions.get_mut(&id) else { return 0 };
-        let lease = Lease { deadline: ctx.now.after(state.config.lease_timeout), ..taken.lease };
-        state.put_lease(taken.position, lease, ctx);
+    /// Leases the messages to the same consumer again, for a full lease timeout from now.
+    fn extend_lease(&mut self, id: SubscriptionId, part: &LeasePart, ctx: &mut Context<'_>) -> u64 {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return 0 };
+        let lease = Lease { deadline: ctx.now.after(subscription.config.lease_timeout), ..part.lease };
+        subscription.put_lease(part.position, lease, ctx);
         if let Some(consumer) = self.consumers.get_mut(&lease.consumer) {
-            consumer.leases.insert(taken.position);
-            consumer.leases.extend(taken.begun);
+            consumer.lease_starts.insert(part.position);
+            consumer.lease_starts.extend(part.added_start);
         }
-        probe::sometimes("lease extended");
+        simulation::reached("lease extended");
         lease.count
     }
 }
 
 impl Subscription {
-    /// How many messages of a lease a settlement asks to extend, if the lease lasts as long already: consumers may ask for that with few
-    /// bytes, again and again.
-    fn extended_already(&self, position: u64, s: &Settlement, now: Millis) -> Option<u64> {
+    /// The number of messages of the lease that the settlement covers, if the lease already has the extended deadline.
+    /// This avoids rewriting the lease for a consumer that repeats the same cheap request.
+    fn already_extended_count(&self, position: u64, settlement: &Settlement, now: Millis) -> Option<u64> {
         let lease = self.leases.get(&position)?;
         if lease.deadline != now.after(self.config.lease_timeout) {
             return None;
         }
-        let (first, end) = (s.first.max(position), s.last.saturating_add(1).min(position + lease.count));
+        let (first, end) =
+            (settlement.first.max(position), settlement.last.saturating_add(1).min(position + lease.count));
         Some(end.saturating_sub(first))
     }
 }
 
-/// Each settlement with the number of leases of its consumer. Counts the work.
-pub(super) fn check<'a>(
+/// Checks the settlements of one request, each given with the number of leases that its consumer has, and counts their
+/// steps.
+pub(super) fn validate<'a>(
     settlements: impl Iterator<Item = (&'a Settlement, u64)>,
     ctx: &mut Context<'_>,
-) -> Result<(), Refusal> {
-    let reach = reach(settlements)?;
-    ctx.count_steps(reach * STEPS_PER_LEASE);
+) -> Result<(), OpError> {
+    let leases_covered = count_leases_covered(settlements)?;
+    ctx.count_steps(leases_covered * STEPS_PER_LEASE);
     Ok(())
 }
 
-/// How many leases the settlements may reach together.
-fn reach<'a>(settlements: impl Iterator<Item = (&'a Settlement, u64)>) -> Result<u64, Refusal> {
-    let (mut count, mut reach) = (0, 0u64);
-    for (s, leases) in settlements {
-        if s.last < s.first {
-            return Err(invalid(format!("the range {} to {} ends before it begins", s.first, s.last)));
+/// Validates the settlements, and returns an upper bound for the number of leases that they cover in total.
+fn count_leases_covered<'a>(
+    settlements: impl Iterator<Item = (&'a Settlement, u64)>,
+) -> Result<u64, OpError> {
+    let (mut count, mut leases_covered) = (0, 0u64);
+    for (settlement, leases) in settlements {
+        if settlement.last < settlement.first {
+            return Err(Invalid::ReversedRange { first: settlement.first, last: settlement.last }.into());
         }
-        if let Verdict::NackAfter { delay_ms } = s.verdict
+        if let Verdict::NackAfter { delay_ms } = settlement.verdict
             && Duration::from_millis(u64::from(delay_ms)) > Backoff::DELAY_MAX
         {
-            let max_ms = Backoff::DELAY_MAX.as_millis();
-            return Err(invalid(format!(
-                "a nack asks for a delay of {delay_ms} ms; the limit is {max_ms} (7 days): ask for less"
-            )));
+            let max_ms = Backoff::DELAY_MAX.as_secs() * 1000;
+            return Err(Invalid::NackDelay { delay_ms, max_ms }.into());
         }
         count += 1;
-        reach = reach.saturating_add((s.last - s.first).saturating_add(1).min(leases + 1));
+        // At most one lease per position, but no more than the consumer has. The lookup itself counts as one.
+        leases_covered = leases_covered
+            .saturating_add((settlement.last - settlement.first).saturating_add(1).min(leases + 1));
     }
     let count_max = Settlement::PER_OP_MAX;
-    if count > count_max || reach > REACH_MAX {
-        let text = format!(
-            "a settle has at most {count_max} ranges, which reach {REACH_MAX} leases together: send it in parts"
-        );
-        return Err(Refusal::new(Reason::LimitReached, text));
+    if count > count_max || leases_covered > LEASES_COVERED_MAX {
+        return Err(Limit::Settlements { ranges_max: count_max, leases_max: LEASES_COVERED_MAX }.into());
     }
-    Ok(reach)
+    Ok(leases_covered)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_types::Reason;
 
-    fn reason(settlements: &[Settlement], leases: u64) -> Option<Reason> {
-        reach(settlements.iter().map(|s| (s, leases))).err().map(|refusal| refusal.reason)
+    fn refusal_reason(settlements: &[Settlement], leases: u64) -> Option<Reason> {
+        count_leases_covered(settlements.iter().map(|s| (s, leases))).err().map(|refusal| refusal.reason())
     }
 
     #[test]
-    fn an_ack_of_a_message_takes_a_byte_for_each_of_its_numbers() {
+    fn small_settlement_takes_one_byte_per_field() {
         let bytes = |verdict| {
             let mut bytes = Vec::new();
             crate::codec::append(&mut bytes, &Settlement { first: 7, last: 9, attempt: 1, verdict });
@@ -221,15 +253,15 @@ mod tests {
     }
 
     #[test]
-    fn a_settle_that_would_stall_an_entry_is_refused() {
+    fn oversized_or_invalid_settle_is_refused() {
         let range = |first, last| Settlement { first, last, attempt: 1, verdict: Verdict::Ack };
-        assert_eq!(reason(&[range(0, u64::MAX)], 10_000), None);
-        assert_eq!(reason(&vec![range(5, 5); 10_000], 10_000), None);
-        assert_eq!(reason(&vec![range(5, 5); 10_001], 1), Some(Reason::LimitReached));
-        assert_eq!(reason(&vec![range(0, u64::MAX); 100], 10_000), Some(Reason::LimitReached));
-        assert_eq!(reason(&[range(6, 5)], 1), Some(Reason::InvalidArgument));
+        assert_eq!(refusal_reason(&[range(0, u64::MAX)], 10_000), None);
+        assert_eq!(refusal_reason(&vec![range(5, 5); 10_000], 10_000), None);
+        assert_eq!(refusal_reason(&vec![range(5, 5); 10_001], 1), Some(Reason::LimitReached));
+        assert_eq!(refusal_reason(&vec![range(0, u64::MAX); 100], 10_000), Some(Reason::LimitReached));
+        assert_eq!(refusal_reason(&[range(6, 5)], 1), Some(Reason::InvalidArgument));
         let after = |delay_ms| Settlement { verdict: Verdict::NackAfter { delay_ms }, ..range(1, 2) };
-        assert_eq!(reason(&[after(604_800_000)], 1), None);
-        assert_eq!(reason(&[after(604_800_001)], 1), Some(Reason::InvalidArgument));
+        assert_eq!(refusal_reason(&[after(604_800_000)], 1), None);
+        assert_eq!(refusal_reason(&[after(604_800_001)], 1), Some(Reason::InvalidArgument));
     }
 }

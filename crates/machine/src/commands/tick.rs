@@ -1,13 +1,13 @@
-//! Acts on what is due.
+//! The tick operation, which expires idle sessions and runs the timer tasks that are due.
 
-use crate::applied::{Answer, Reply};
 use crate::machine::Machine;
+use crate::op::applied::{Answer, Reply};
 use crate::shard::Context;
 
 impl Machine {
-    /// Clients' sessions first: they cost one transition each.
+    /// Expires client sessions first. Each uses one transition of the entry's work budget.
     pub(crate) fn tick(&mut self, ctx: &mut Context<'_>) -> Reply {
-        while let Some(session) = self.sessions.over(ctx.now) {
+        while let Some(session) = self.sessions.first_expired(ctx.now) {
             if !ctx.spend() {
                 return Ok(Answer::Done);
             }

@@ -1,9 +1,10 @@
-//! Takes a binding between topics back. What was passed on stays.
+//! Removes a binding between two topics. Messages that were already forwarded stay in the target.
 
-use crate::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::OpError;
 use crate::rows::RowKey;
 use crate::shard::{Context, Shard};
-use quorate_types::{Filter, Reason, Refusal, TopicName};
+use quorate_types::{Filter, TopicName};
 
 impl Shard {
     pub(crate) fn unbind_topic(
@@ -15,9 +16,10 @@ impl Shard {
     ) -> Reply {
         let (id, target) = (self.topic_id(from.as_str())?, self.topic_id(to.as_str())?);
         let number = self.topics.get_mut(&id).and_then(|topic| topic.unbind_topic(target, filter));
-        let number = number.ok_or_else(|| {
-            let text = format!("topic {to} is not bound to topic {from} with the filter \"{filter}\"");
-            Refusal::new(Reason::BindingNotFound, text)
+        let number = number.ok_or_else(|| OpError::TopicBindingNotFound {
+            from: from.clone(),
+            to: to.clone(),
+            filter: Box::new(filter.clone()),
         })?;
         ctx.touch(RowKey::TopicBinding(id, target, number));
         Ok(Answer::Done)

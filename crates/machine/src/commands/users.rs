@@ -1,31 +1,36 @@
-//! Users come, change and go.
+//! Creates, changes and deletes users.
 
-use super::{invalid, limit};
-use crate::access::{PasswordHash, UserChange, UserRecord};
-use crate::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Invalid, Limit, OpError};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::System;
-use quorate_types::{Reason, Refusal, RoleName, UserName};
+use crate::system::users::{PasswordHash, UserChange, UserRecord};
+use quorate_types::{RoleName, UserName};
 
-/// Every node has all of them in memory, twice.
+/// The most users in a cluster. Every node holds two copies of all users in memory.
 const USERS_MAX: usize = 10_000;
-/// More roles say less.
+/// The most roles of one user. With more, the user's permissions would be hard to understand.
 const ROLES_OF_USER_MAX: usize = 32;
-/// A hash with its parameters has a hundred or so.
+/// The maximum length of a password hash. A typical hash with its parameters has about 100 bytes.
 const HASH_BYTES_MAX: usize = 512;
 
 impl System {
-    /// `first`: only while there is no user at all, so that whoever starts a cluster makes one, and nobody later.
-    pub(crate) fn create_user(&mut self, user: &UserRecord, first: bool, ctx: &mut Context<'_>) -> Reply {
+    /// With `only_if_first`, the user is created only if there are no users yet. This lets the operator who starts a
+    /// cluster create the initial user. Later attempts are refused.
+    pub(crate) fn create_user(
+        &mut self,
+        user: &UserRecord,
+        only_if_first: bool,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
         let known = self.access.users.get(&user.name).map(|known| known.name.clone());
-        let other = || self.access.users.keys().next().cloned().filter(|_| first);
+        let other = || self.access.users.keys().next().cloned().filter(|_| only_if_first);
         if let Some(known) = known.or_else(other) {
-            let text = format!("user {known} is there already: change it instead");
-            return Err(Refusal::new(Reason::UserExists, text));
+            return Err(OpError::UserExists(known));
         }
         if self.access.users.len() >= USERS_MAX {
-            return Err(limit("the number of users", USERS_MAX));
+            return Err(Limit::Users { max: USERS_MAX }.into());
         }
         check_hash(user.password.as_ref())?;
         self.check_roles(&user.roles)?;
@@ -39,7 +44,7 @@ impl System {
         change: &UserChange,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let Some(mut user) = self.access.users.get(name).cloned() else { return Err(no_user(name)) };
+        let Some(mut user) = self.access.users.get(name).cloned() else { return Err(user_not_found(name)) };
         if let Some(password) = &change.password {
             check_hash(password.as_ref())?;
             user.password.clone_from(password);
@@ -54,43 +59,43 @@ impl System {
 
     pub(crate) fn delete_user(&mut self, name: &UserName, ctx: &mut Context<'_>) -> Reply {
         if self.access.users.remove(name).is_none() {
-            return Err(no_user(name));
+            return Err(user_not_found(name));
         }
         if let Some(number) = self.access.user_rows.remove(name) {
             ctx.touch(RowKey::User(number));
         }
-        Self::changed(&mut ctx.effects);
+        Self::notify_placement_changed(&mut ctx.effects);
         Ok(Answer::Done)
     }
 
     fn put_user(&mut self, user: UserRecord, ctx: &mut Context<'_>) {
-        ctx.touch(RowKey::User(self.access.user_rows.number(&user.name)));
+        ctx.touch(RowKey::User(self.access.user_rows.get_or_assign(&user.name)));
         self.access.users.insert(user.name.clone(), user);
-        Self::changed(&mut ctx.effects);
+        Self::notify_placement_changed(&mut ctx.effects);
     }
 
-    fn check_roles(&self, roles: &[RoleName]) -> Result<(), Refusal> {
+    fn check_roles(&self, roles: &[RoleName]) -> Result<(), OpError> {
         if roles.len() > ROLES_OF_USER_MAX {
-            return Err(limit("the number of roles of a user", ROLES_OF_USER_MAX));
+            return Err(Limit::RolesOfUser { max: ROLES_OF_USER_MAX }.into());
         }
         let known =
             |role: &RoleName| role.as_str() == RoleName::ADMIN || self.access.roles.contains_key(role);
         match roles.iter().find(|role| !known(role)) {
-            Some(role) => Err(super::roles::no_role(role)),
+            Some(role) => Err(OpError::RoleNotFound(role.clone())),
             None => Ok(()),
         }
     }
 }
 
-fn check_hash(password: Option<&PasswordHash>) -> Result<(), Refusal> {
+fn check_hash(password: Option<&PasswordHash>) -> Result<(), OpError> {
     match password {
         Some(PasswordHash(hash)) if hash.len() > HASH_BYTES_MAX || !hash.starts_with("$argon2id$") => {
-            Err(invalid("that is no hash of a password by argon2id"))
+            Err(Invalid::PasswordHash.into())
         }
         _ => Ok(()),
     }
 }
 
-fn no_user(name: &UserName) -> Refusal {
-    Refusal::new(Reason::UserNotFound, format!("there is no user {name}"))
+fn user_not_found(name: &UserName) -> OpError {
+    OpError::UserNotFound(name.clone())
 }

@@ -1,18 +1,18 @@
-//! What comes from other nodes and from the log: entries, operations, replies, and the payloads beside them.
+//! Fuzz targets for data from other nodes and from the log: entries, operations, replies and blocks.
 
 use super::BINCODE_BYTES;
 use crate::codec::{DecodeError, entry};
-use crate::{Batch, Envelope, Publish, Publishes, Reply, block};
+use crate::{Batch, Envelope, Publish, Publishes, RenderedReply, block};
 use bytes::{BufMut, Bytes};
-use quorate_fuzz::{Codec, Seen, Source, Target, Unsuited, run};
+use quorate_fuzz::{Codec, InputStats, InvalidValue, Source, Target, run};
 use quorate_types::Millis;
 
-/// Publishes to several topics have a form of their own, of which drawn bytes are none.
-fn publishes(source: &mut Source<'_>) -> Result<Publishes, Unsuited> {
+/// Generates valid [`Publishes`]. They have their own encoding, which random bytes would not satisfy.
+fn publishes(source: &mut Source<'_>) -> Result<Publishes, InvalidValue> {
     Ok(Publishes::new(&source.any::<Vec<Publish>>()?))
 }
 
-fn envelope(source: &mut Source<'_>) -> Result<Envelope, Unsuited> {
+fn envelope(source: &mut Source<'_>) -> Result<Envelope, InvalidValue> {
     let mut envelope: Envelope = source.any()?;
     match &mut envelope.op {
         crate::Op::PublishEach(all) => *all = publishes(source)?,
@@ -28,18 +28,20 @@ fn fuzz_entry() {
         encode: |batch| entry::encode(batch).to_vec(),
         decode: |bytes| entry::decode(Bytes::copy_from_slice(bytes)),
     };
-    let target = Target::new(&codec).holds(BINCODE_BYTES + (4 << 20), 256);
+    let target = Target::new(&codec).with_memory_limit(BINCODE_BYTES + (4 << 20), 256);
     run!(|source, seen| {
-        let ops: Result<Vec<Envelope>, Unsuited> = (0..source.below(3)).map(|_| envelope(source)).collect();
+        let ops: Result<Vec<Envelope>, InvalidValue> =
+            (0..source.below(3)).map(|_| envelope(source)).collect();
         if let Ok(ops) = ops {
-            let batch = Batch { stamp: Millis::new(source.number()), ops, block: source.bytes(40).into() };
+            let batch =
+                Batch { timestamp: Millis::new(source.number()), ops, block: source.bytes(40).into() };
             target.check(source, seen, &batch);
         }
         let mut bytes = source.bytes(60);
         bytes.insert(0, 2);
         let bytes = Bytes::from(bytes);
-        let (stamp, block) = (entry::stamp_of(&bytes), entry::block_of(&bytes));
-        assert_eq!(stamp.is_ok(), block.is_some());
+        let (timestamp, block) = (entry::timestamp_of(&bytes), entry::block_of(&bytes));
+        assert_eq!(timestamp.is_ok(), block.is_some());
         assert!(entry::with_lost_block(&bytes).is_none_or(|kept| kept.len() == bytes.len()));
     });
 }
@@ -50,10 +52,10 @@ fn fuzz_operation() {
         encode: |envelope| entry::encode_envelope(envelope).to_vec(),
         decode: entry::decode_envelope,
     };
-    let target = Target::new(&codec).holds(BINCODE_BYTES + (4 << 20), 256);
+    let target = Target::new(&codec).with_memory_limit(BINCODE_BYTES + (4 << 20), 256);
     run!(|source, seen| {
         if let Ok(envelope) = envelope(source) {
-            // What is asked of an operation before it is applied.
+            // These methods are called before an operation is applied, and must not panic either.
             let _ = (envelope.op.fragment_bytes(), envelope.op.publishes().count());
             target.check(source, seen, &envelope);
         }
@@ -62,11 +64,26 @@ fn fuzz_operation() {
 
 #[test]
 fn fuzz_reply() {
-    let codec = Codec::<Reply, DecodeError> {
+    let codec = Codec::<RenderedReply, DecodeError> {
         encode: |reply| entry::encode_reply(reply).to_vec(),
         decode: entry::decode_reply,
     };
-    let target = Target::new(&codec).holds(BINCODE_BYTES + (4 << 20), 256);
+    let target = Target::new(&codec).with_memory_limit(BINCODE_BYTES + (4 << 20), 256);
+    run!(|source, seen| {
+        if let Ok(reply) = source.any() {
+            target.check(source, seen, &reply);
+        }
+    });
+}
+
+/// The replies in a session's reply cache are read from rows, and have typed errors.
+#[test]
+fn fuzz_cached_reply() {
+    let codec = Codec::<crate::Reply, DecodeError> {
+        encode: crate::codec::encode_row,
+        decode: crate::codec::decode_row,
+    };
+    let target = Target::new(&codec).with_memory_limit(BINCODE_BYTES + (4 << 20), 256);
     run!(|source, seen| {
         if let Ok(reply) = source.any() {
             target.check(source, seen, &reply);
@@ -76,7 +93,7 @@ fn fuzz_reply() {
 
 #[test]
 fn fuzz_publishes() {
-    let codec = Codec::<Publishes, crate::Malformed> {
+    let codec = Codec::<Publishes, crate::MalformedPublishes> {
         encode: |publishes| Bytes::from(publishes.clone()).to_vec(),
         decode: |bytes| Publishes::try_from(Bytes::copy_from_slice(bytes)),
     };
@@ -98,16 +115,16 @@ fn fuzz_block() {
         let slot = source.below(bodies.len());
         let count = u32::try_from(bodies.len() + 1 - slot).unwrap();
         let slot = u32::try_from(slot).unwrap();
-        let whole = Bytes::from(bytes.clone());
-        assert_eq!(block::bodies(&whole, 0, slot, count).unwrap().last().unwrap(), &bodies[0]);
-        assert_eq!(block::span(&whole, 0, slot, count), Ok(0..whole.len()));
-        seen.valid();
+        let intact = Bytes::from(bytes.clone());
+        assert_eq!(block::bodies(&intact, 0, slot, count).unwrap().last().unwrap(), &bodies[0]);
+        assert_eq!(block::span(&intact, 0, slot, count), Ok(0..intact.len()));
+        seen.count_valid();
         source.damage(&mut bytes);
-        any_place(&Bytes::from(bytes), source, second, seen);
+        read_random_range(&Bytes::from(bytes), source, second, seen);
     });
 }
 
-fn any_place(block: &Bytes, source: &mut Source<'_>, second: usize, seen: &Seen) {
+fn read_random_range(block: &Bytes, source: &mut Source<'_>, second: usize, seen: &InputStats) {
     let at = if source.flip() { source.number() } else { second as u64 };
     let numbers = [at, source.number(), source.number()].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
     let [at, slot, count] = numbers;
@@ -118,5 +135,5 @@ fn any_place(block: &Bytes, source: &mut Source<'_>, second: usize, seen: &Seen)
     if let Ok(span) = block::span(block, at, slot, count) {
         assert!(count == 0 || slot == 0 || block.get(span).is_some());
     }
-    seen.damaged(bodies.is_ok());
+    seen.count_damaged(bodies.is_ok());
 }

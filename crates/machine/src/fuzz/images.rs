@@ -1,22 +1,23 @@
-//! All rows of a machine together: as they come in a snapshot, and in a backup that somebody may have written by hand.
+//! Fuzz targets for complete sets of rows, as found in a snapshot or in a backup that may have been written by hand.
 
 use super::rows::{any_key, any_value};
 use super::seeds::{self, Driver, SHARD};
-use crate::{CopiedEntry, CopiedRow, Machine, Op, Origin, Restore, RestoreStep, ShardCopy};
+use crate::{EncodedRow, Machine, Op, Origin, Restore, RestoreEntry, RestoreStep, ShardBackup};
 use bytes::Bytes;
-use quorate_fuzz::{Seen, Source, run};
+use quorate_fuzz::{InputStats, Source, run};
 use quorate_types::{GroupId, LogId};
 use std::sync::LazyLock;
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Damages rows: some are other ones, some are gone, some were not there.
+/// Damages a set of rows by changing, removing or adding some.
 fn damage(source: &mut Source<'_>, rows: &mut Rows) {
     for _ in 0..=source.below(3) {
         let at = source.below(rows.len());
         let choice = source.byte() % 6;
         match (choice, rows.get_mut(at)) {
-            // As it is stored the value begins with a version: what is behind it is more rewarding.
+            // Damaging raw bytes can hit the version prefix, so the next case replaces the value with a well-formed
+            // one.
             (0 | 1, Some((_, value))) => source.damage(value),
             (2, Some((key, value))) => {
                 let key = crate::rows::RowKey::decode(key);
@@ -35,15 +36,15 @@ fn damage(source: &mut Source<'_>, rows: &mut Rows) {
     }
 }
 
-fn load(group: GroupId, mut rows: Rows, source: &mut Source<'_>, seen: &Seen) {
-    seen.valid();
+fn load(group: GroupId, mut rows: Rows, source: &mut Source<'_>, seen: &InputStats) {
+    seen.count_valid();
     damage(source, &mut rows);
     let loaded = Machine::load(group, rows);
-    seen.damaged(loaded.is_ok());
+    seen.count_damaged(loaded.is_ok());
     if let Ok(machine) = loaded {
         let image = machine.image();
         let again = Machine::load(group, image.clone()).map(|machine| machine.image());
-        assert_eq!(again, Ok(image), "what was loaded is loaded again as it was");
+        assert_eq!(again, Ok(image), "the image of a loaded state must load unchanged");
     }
 }
 
@@ -60,49 +61,49 @@ fn fuzz_image() {
     });
 }
 
-static COPY: LazyLock<(ShardCopy, Vec<Bytes>)> = LazyLock::new(|| {
+static BACKUP: LazyLock<(ShardBackup, Vec<Bytes>)> = LazyLock::new(|| {
     let Driver { machine, blocks, .. } = seeds::shard();
-    (machine.into_copy().unwrap(), blocks)
+    (machine.into_backup().unwrap(), blocks)
 });
 
-fn copied(rows: Rows) -> Vec<CopiedRow> {
-    rows.into_iter().map(|(key, value)| CopiedRow { key, value }).collect()
+fn encoded_rows(rows: Rows) -> Vec<EncodedRow> {
+    rows.into_iter().map(|(key, value)| EncodedRow { key, value }).collect()
 }
 
-fn pairs(rows: &[CopiedRow]) -> Rows {
+fn pairs(rows: &[EncodedRow]) -> Rows {
     rows.iter().map(|row| (row.key.clone(), row.value.clone())).collect()
 }
 
-/// Restores a shard of a copy, damaged or not; whether it is whole then.
-fn restore(source: &mut Source<'_>, driver: &mut Driver, harm: bool) -> bool {
-    let (copy, blocks) = &*COPY;
-    let mut head = copy.head.clone();
-    if harm && source.one_in(4) {
+/// Restores a shard from the sample backup, after damaging it if `corrupt` is set. Returns whether all steps succeeded.
+fn restore(source: &mut Source<'_>, driver: &mut Driver, corrupt: bool) -> bool {
+    let (backup, blocks) = &*BACKUP;
+    let mut head = backup.head.clone();
+    if corrupt && source.one_in(4) {
         head.last_topic = source.number();
         head.last_subscription = source.number();
         head.last_binding = source.number();
         head.now = quorate_types::Millis::new(source.number());
     }
-    let parts = [pairs(&copy.rows), pairs(&copy.last)];
+    let parts = [pairs(&backup.rows), pairs(&backup.trailing_rows)];
     let which = source.below(3);
     let [rows, last] = [0, 1].map(|at| {
         let mut rows = parts[at].clone();
-        if harm && at == which {
+        if corrupt && at == which {
             damage(source, &mut rows);
         }
-        copied(rows)
+        encoded_rows(rows)
     });
     let mut payload = Vec::new();
     let mut entries = Vec::new();
-    for entry in &copy.entries {
+    for entry in &backup.entries {
         let index = usize::try_from(entry.index()).unwrap();
-        for cut in entry.clone().cut(&blocks[index]).unwrap() {
+        for cut in entry.clone().extract(&blocks[index]).unwrap() {
             let mut rows = pairs(&cut.rows);
-            if harm && which == 2 && source.one_in(3) {
+            if corrupt && which == 2 && source.one_in(3) {
                 damage(source, &mut rows);
             }
-            entries.push(CopiedEntry {
-                rows: copied(rows),
+            entries.push(RestoreEntry {
+                rows: encoded_rows(rows),
                 fragment_bytes: u32::try_from(cut.payload.len()).unwrap(),
             });
             payload.extend_from_slice(&cut.payload);
@@ -121,35 +122,36 @@ fn restore(source: &mut Source<'_>, driver: &mut Driver, harm: bool) -> bool {
     })
 }
 
-/// Whoever restores a backup may have written it: what is taken in must be a shard that works, whatever is asked of it.
+/// The user who restores a backup may have crafted it. Any backup that is accepted must yield a shard that handles all
+/// operations correctly.
 #[test]
 fn fuzz_restore() {
     let empty = Machine::new(SHARD);
-    let mut whole = Driver::of(empty.clone());
-    assert!(restore(&mut Source::new(&[]), &mut whole, false), "what is not damaged is restored");
-    whole.hello(2);
-    for op in seeds::after() {
+    let mut intact = Driver::new(empty.clone());
+    assert!(restore(&mut Source::new(&[]), &mut intact, false), "an intact backup must be restored");
+    intact.open_node_session(2);
+    for op in seeds::follow_up_ops() {
         let said = format!("{:?}", op.0);
-        let reply = whole.ask(op);
+        let reply = intact.apply_in_session(op);
         assert!(reply.is_ok(), "{said}: {reply:?}");
     }
     run!(|source, seen| {
-        let mut driver = Driver::of(empty.clone());
-        seen.valid();
-        let taken = restore(source, &mut driver, true);
-        seen.damaged(taken);
+        let mut driver = Driver::new(empty.clone());
+        seen.count_valid();
+        let accepted = restore(source, &mut driver, true);
+        seen.count_damaged(accepted);
         let image = driver.machine.image();
         let again = Machine::load(SHARD, image.clone()).map(|machine| machine.image());
-        assert_eq!(again, Ok(image), "what was restored is loaded as it is");
-        driver.hello(2);
-        let mut all = seeds::after();
-        all.extend(seeds::at_last());
+        assert_eq!(again, Ok(image), "the image of a restored shard must load unchanged");
+        driver.open_node_session(2);
+        let mut all = seeds::follow_up_ops();
+        all.extend(seeds::cleanup_ops());
         for op in all {
-            let _ = driver.ask(op);
-            let _ = (driver.attach("s-1"), driver.attach("s-2"), driver.lead(Op::Tick));
+            let _ = driver.apply_in_session(op);
+            let _ = (driver.attach("s-1"), driver.attach("s-2"), driver.apply_as_leader(Op::Tick));
         }
-        if taken {
-            assert_eq!(driver.machine.violations(), [], "what was restored is a shard");
+        if accepted {
+            assert_eq!(driver.machine.violations(), [], "a restored shard must satisfy the invariants");
         }
         assert!(driver.machine.applied() > Some(LogId::default()));
     });

@@ -1,10 +1,10 @@
-//! Fuzz targets of this crate's decoders: see docs/fuzzing.md.
+//! Fuzz targets for this crate's decoders. See docs/development/fuzzing.md.
 
 mod entries;
 mod images;
 mod rows;
 mod seeds;
 
-/// What `bincode` makes room for before it looks whether there is as much: the bytes of one text, up to the limit of a value. Nothing
-/// is written there, so that it costs an address range and no memory.
+/// The most that `bincode` allocates before it checks that the input is long enough: one string, up to the size limit
+/// of a value. The allocation is never written to, so it uses address space but no memory.
 const BINCODE_BYTES: usize = 64 << 20;

@@ -1,4 +1,4 @@
-//! Machines that have something of everything.
+//! Sample states and operations from which the fuzz targets start.
 
 use crate::{
     Answer, Batch, Envelope, Machine, MessageOptions, NodeRecord, Op, Origin, Publish, PublishRun, Reply,
@@ -13,11 +13,11 @@ use std::time::Duration;
 
 pub(super) const SHARD: GroupId = GroupId::new(1);
 
-/// A machine that goes on, entry by entry.
+/// Applies operations to a state machine, one per log entry.
 pub(super) struct Driver {
     pub(super) machine: Machine,
     pub(super) blocks: Vec<Bytes>,
-    /// The session that asks, and its newest number.
+    /// The session in which operations are sent. `sequence` is its last sequence number.
     session: SessionId,
     sequence: u64,
     time: u64,
@@ -46,72 +46,81 @@ pub(super) fn publish(to: &str, key: &[u8], count: u32) -> (Op, Bytes) {
 }
 
 impl Driver {
-    pub(super) fn of(machine: Machine) -> Self {
+    pub(super) fn new(machine: Machine) -> Self {
         Self { machine, blocks: Vec::new(), session: SessionId::NONE, sequence: 0, time: 1_000 }
     }
 
-    /// One entry with that operation.
+    /// Applies a log entry with this one operation.
     pub(super) fn apply(&mut self, origin: Origin, (op, block): (Op, Bytes)) -> Reply {
         self.time += 1_000;
         let index = self.machine.applied().map_or(0, |id| id.index.saturating_add(1));
-        let batch =
-            Batch { stamp: Millis::new(self.time), ops: vec![Envelope { origin, op }], block: block.clone() };
+        let batch = Batch {
+            timestamp: Millis::new(self.time),
+            ops: vec![Envelope { origin, op }],
+            block: block.clone(),
+        };
         let applied = self.machine.apply(LogId { term: 1, index }, &batch);
         self.blocks.push(block);
         applied.replies.into_iter().next().unwrap()
     }
 
-    pub(super) fn lead(&mut self, op: Op) -> Reply {
+    pub(super) fn apply_as_leader(&mut self, op: Op) -> Reply {
         self.apply(Origin::Leader, (op, Bytes::new()))
     }
 
-    /// Asks from here on as that node.
-    pub(super) fn hello(&mut self, node: u64) {
-        let hello = Op::Hello { node: NodeId::new(node), boot: BootId::new(1) };
-        let Ok(Answer::SessionOpened { session }) = self.lead(hello) else { panic!("a node is let in") };
+    /// Opens a session for the node, and uses it for all later operations.
+    pub(super) fn open_node_session(&mut self, node: u64) {
+        let hello = Op::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(1) };
+        let Ok(Answer::SessionOpened { session }) = self.apply_as_leader(hello) else {
+            panic!("the node session was not opened")
+        };
         (self.session, self.sequence) = (session, 0);
     }
 
-    /// A consumer of the session that asks.
+    /// Attaches a consumer in the current session.
     pub(super) fn attach(&mut self, to: &str) -> Reply {
         let consumer = ConsumerId { session: self.session, number: self.sequence };
         let (credit, priority, identity) = (2, 0, None);
         let subscription = subscription(to);
-        self.ask((Op::Attach { consumer, subscription, credit, priority, identity }, Bytes::new()))
+        self.apply_in_session((
+            Op::Attach { consumer, subscription, credit, priority, identity },
+            Bytes::new(),
+        ))
     }
 
-    /// The next operation of the session that asks.
-    pub(super) fn ask(&mut self, op: (Op, Bytes)) -> Reply {
+    /// Applies an operation with the next sequence number of the current session.
+    pub(super) fn apply_in_session(&mut self, op: (Op, Bytes)) -> Reply {
         self.sequence += 1;
         let origin = Origin::Session { session: self.session, sequence: self.sequence };
         self.apply(origin, op)
     }
 
     fn op(&mut self, op: Op) {
-        self.ask((op, Bytes::new())).unwrap();
+        self.apply_in_session((op, Bytes::new())).unwrap();
     }
 }
 
 /// A shard with topics, subscriptions, bindings, blocks, leases, marks and a producer.
 pub(super) fn shard() -> Driver {
-    let mut driver = Driver::of(Machine::new(SHARD));
-    driver.hello(1);
+    let mut driver = Driver::new(Machine::new(SHARD));
+    driver.open_node_session(1);
     let compacted = TopicConfig { compacted: true, ..TopicConfig::default() };
-    let known = TopicConfig { message_id_window: Some(Duration::from_secs(60)), ..TopicConfig::default() };
-    let late = TopicConfig { retention_bytes: Some(1 << 20), ..TopicConfig::default() };
+    let deduplicated =
+        TopicConfig { message_id_window: Some(Duration::from_secs(60)), ..TopicConfig::default() };
+    let retained = TopicConfig { retention_bytes: Some(1 << 20), ..TopicConfig::default() };
     for (name, config) in
-        [("dead", TopicConfig::default()), ("keys", compacted), ("orders", late), ("ids", known)]
+        [("dead", TopicConfig::default()), ("keys", compacted), ("orders", retained), ("ids", deduplicated)]
     {
         driver.op(Op::CreateTopic { topic: topic(name), config });
     }
-    driver.ask(publish("orders", b"", 3)).unwrap();
+    driver.apply_in_session(publish("orders", b"", 3)).unwrap();
     let plain = SubscriptionConfig::default();
-    let dying = SubscriptionConfig {
+    let with_dead_letters = SubscriptionConfig {
         kind: SubscriptionKind::Failover,
         dead_letter_topic: Some(topic("dead")),
         ..SubscriptionConfig::default()
     };
-    for (name, config) in [("s-1", plain), ("s-2", dying)] {
+    for (name, config) in [("s-1", plain), ("s-2", with_dead_letters)] {
         driver.op(Op::CreateSubscription { subscription: subscription(name), config, create_topic: false });
     }
     let selector = Selector { filter: Filter::parse("a.*").unwrap(), headers: None };
@@ -129,12 +138,17 @@ pub(super) fn shard() -> Driver {
     let producer = ProducerName::parse("ann").unwrap();
     let timeout = Duration::from_secs(600);
     driver
-        .lead(Op::OpenProducer { producer, instance: Some([7; 16]), timeout, owner: crate::KeyHash::NONE })
+        .apply_as_leader(Op::OpenProducer {
+            producer,
+            instance: Some([7; 16]),
+            timeout,
+            owner: crate::KeyHash::NONE,
+        })
         .unwrap();
     let consumer = ConsumerId { session: driver.session, number: driver.sequence };
     driver.attach("s-1").unwrap();
     for (to, key, count) in [("orders", &b""[..], 4), ("keys", b"k", 1), ("keys", b"l", 2)] {
-        driver.ask(publish(to, key, count)).unwrap();
+        driver.apply_in_session(publish(to, key, count)).unwrap();
     }
     let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack }];
     driver.op(Op::Settle { consumer, settlements });
@@ -142,24 +156,26 @@ pub(super) fn shard() -> Driver {
     driver
 }
 
-/// Group 0 with a namespace.
+/// A system group with three nodes, a namespace and a drain.
 pub(super) fn system() -> Driver {
-    let mut driver = Driver::of(Machine::new(GroupId::SYSTEM));
+    let mut driver = Driver::new(Machine::new(GroupId::SYSTEM));
     let nodes = (1..=3).map(|node| NodeRecord {
         node: NodeId::new(node),
         incarnation: Incarnation::new(10 * node),
         peer_address: format!("10.0.0.{node}:7421"),
         client_address: format!("10.0.0.{node}:7411"),
     });
-    driver.lead(Op::FormCluster { nodes: nodes.collect() }).unwrap();
+    driver.apply_as_leader(Op::FormCluster { nodes: nodes.collect() }).unwrap();
     let namespace = NamespaceName::parse("shop").unwrap();
-    driver.lead(Op::CreateNamespace { namespace, shards: 2 }).unwrap();
-    driver.lead(Op::BeginDrain { node: NodeId::new(2), lasts: Duration::from_secs(60) }).unwrap();
+    driver.apply_as_leader(Op::CreateNamespace { namespace, shards: 2 }).unwrap();
+    driver
+        .apply_as_leader(Op::BeginDrain { node: NodeId::new(2), duration: Duration::from_secs(60) })
+        .unwrap();
     driver
 }
 
-/// What may be asked of any shard.
-pub(super) fn after() -> Vec<(Op, Bytes)> {
+/// Operations that create, seek and publish, to be applied to a restored shard.
+pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
     let seek = Op::Seek { subscription: subscription("s-1"), to: SeekTo::Start(Start::Time(Millis::new(0))) };
     let (topic_9, subscription_9) = (topic("t9"), subscription("s9"));
     let (topic, config) = (topic_9.clone(), TopicConfig::default());
@@ -175,8 +191,8 @@ pub(super) fn after() -> Vec<(Op, Bytes)> {
     plain.into_iter().chain(publishes).collect()
 }
 
-/// What ends things of any shard.
-pub(super) fn at_last() -> Vec<(Op, Bytes)> {
+/// Operations that purge and delete, to be applied last.
+pub(super) fn cleanup_ops() -> Vec<(Op, Bytes)> {
     let purge = Op::Purge { subscription: subscription("s-2") };
     let (delete_topic, subscription) = (Op::DeleteTopic { topic: topic("keys") }, subscription("s-1"));
     [purge, delete_topic, Op::DeleteSubscription { subscription }].map(|op| (op, Bytes::new())).into()

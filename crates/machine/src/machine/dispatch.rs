@@ -1,16 +1,19 @@
-//! From an operation to the file that does it.
+//! Dispatches each operation to its implementation in `commands/`, after checking its origin and the kind of group.
 
-use super::{Body, Machine};
-use crate::applied::Reply;
+use super::{GroupState, Machine};
 use crate::op::Op;
+use crate::op::applied::Reply;
+use crate::op_error::{Invalid, OpError};
 use crate::shard::{Context, Shard};
 use crate::system::System;
-use quorate_types::{ConsumerId, GroupId, NodeId, Reason, Refusal, SessionId};
+use quorate_types::{ConsumerId, GroupId, NodeId, SessionId};
 
 impl Machine {
-    /// Does one admitted operation. `origin`: the session that asks; `None` for the leader. `fragment`: where a
-    /// publish's payloads begin.
-    pub(super) fn perform(
+    /// Executes an operation that has passed the sequence number check.
+    ///
+    /// `origin` is the session that sent the operation, or `None` for the leader. `fragment` is the byte position of
+    /// the operation's payloads in the entry's block.
+    pub(super) fn execute(
         &mut self,
         op: &Op,
         origin: Option<SessionId>,
@@ -18,34 +21,39 @@ impl Machine {
         ctx: &mut Context<'_>,
     ) -> Reply {
         match op {
-            Op::Hello { node, boot } => self.hello(*node, *boot, ctx),
+            Op::OpenNodeSession { node, boot } => self.open_node_session(*node, *boot, ctx),
             Op::OpenSession { owner, timeout } => self.open_session(*owner, *timeout, ctx),
             Op::OpenProducer { producer, instance, timeout, owner } => {
                 self.open_producer(producer, *owner, *instance, *timeout, ctx)
             }
             Op::DeleteProducer { producer } => self.delete_producer(producer, ctx),
             Op::CloseSession { session } => self.close_session(*session, ctx),
-            Op::ExpireNode { session } => self.expire_node(*session, ctx),
+            Op::ExpireNode { session } => {
+                require_leader(origin)?;
+                self.expire_node(*session, ctx)
+            }
             Op::Tick => self.tick(ctx),
             Op::RaiseVersion { to } => {
-                by_leader(origin)?;
+                require_leader(origin)?;
                 self.raise_version(*to, ctx)
             }
-            Op::FormCluster { nodes } => self.system_only()?.form(nodes, ctx),
-            Op::RegisterNode { node } => self.system_only()?.register(node, ctx),
+            Op::FormCluster { nodes } => self.require_system()?.form_cluster(nodes, ctx),
+            Op::RegisterNode { node } => self.require_system()?.register_node(node, ctx),
             Op::CreateNamespace { namespace, shards } => {
-                self.system_only()?.create_namespace(namespace, *shards, ctx)
+                self.require_system()?.create_namespace(namespace, *shards, ctx)
             }
-            Op::KeepNamespace { namespace, id } => self.system_only()?.keep_namespace(namespace, *id, ctx),
+            Op::CancelNamespaceDeletion { namespace, id } => {
+                self.require_system()?.cancel_namespace_deletion(namespace, *id, ctx)
+            }
             Op::DeleteNamespace { namespace, id, revision } => {
-                self.system_only()?.delete_namespace(namespace, *id, *revision, ctx)
+                self.require_system()?.delete_namespace(namespace, *id, *revision, ctx)
             }
-            Op::Access(change) => self.system_only()?.change_access(change, ctx),
-            Op::PutQuota { of, quota } => self.system_only()?.put_quota(of, *quota, ctx),
-            Op::DeleteQuota { of } => self.system_only()?.delete_quota(of, ctx),
+            Op::Access(change) => self.require_system()?.change_access(change, ctx),
+            Op::PutQuota { target, quota } => self.require_system()?.put_quota(target, *quota, ctx),
+            Op::DeleteQuota { target } => self.require_system()?.delete_quota(target, ctx),
             Op::Attach { consumer, subscription, credit, priority, identity } => {
-                let node = self.owner(*consumer, origin)?;
-                self.shard_only()?.attach(
+                let node = self.require_consumer_session(*consumer, origin)?;
+                self.require_shard()?.attach(
                     (*consumer, node),
                     subscription,
                     (*credit, *priority),
@@ -54,67 +62,67 @@ impl Machine {
                 )
             }
             Op::Detach { consumer, written } => {
-                self.owner(*consumer, origin)?;
-                self.shard_only()?.detach_consumer(*consumer, *written, ctx)
+                self.require_consumer_session(*consumer, origin)?;
+                self.require_shard()?.detach_consumer(*consumer, *written, ctx)
             }
             Op::SetCredit { consumer, credit } => {
-                self.owner(*consumer, origin)?;
-                self.shard_only()?.set_credit(*consumer, *credit, ctx)
+                self.require_consumer_session(*consumer, origin)?;
+                self.require_shard()?.set_credit(*consumer, *credit, ctx)
             }
             Op::Settle { consumer, settlements } => {
-                self.owner(*consumer, origin)?;
-                self.shard_only()?.settle(*consumer, settlements, ctx)
+                self.require_consumer_session(*consumer, origin)?;
+                self.require_shard()?.settle(*consumer, settlements, ctx)
             }
-            Op::Route { topic, subscription, version, from, to, matches } => {
-                self.shard_only()?.route((*topic, *subscription), *version, (*from, *to), matches, ctx)
-            }
+            Op::Backfill { topic, subscription, version, from, to, matches } => self
+                .require_shard()?
+                .backfill_matches((*topic, *subscription), *version, (*from, *to), matches, ctx),
             Op::Restore(restore) => self.restore(restore, fragment, ctx),
-            Op::RestoreNamespace(restore) => self.system_only()?.restore_namespace(restore, ctx),
-            Op::Compact { blocks } => self.shard_only()?.compact(blocks, fragment, ctx),
-            Op::Gather { blocks } => self.shard_only()?.gather(blocks, fragment, ctx),
+            Op::RestoreNamespace(restore) => self.require_system()?.restore_namespace(restore, ctx),
+            Op::Compact { blocks } => self.require_shard()?.compact(blocks, fragment, ctx),
+            Op::MergeBlocks { blocks } => self.require_shard()?.merge_blocks(blocks, fragment, ctx),
             Op::Publish(publish) => {
-                numbered(origin)?;
-                self.shard_only()?.publish(publish, fragment, ctx)
+                require_session(origin)?;
+                self.require_shard()?.publish(publish, fragment, ctx)
             }
             Op::PublishEach(publishes) => {
-                numbered(origin)?;
-                self.shard_only()?.publish_each(publishes, fragment, ctx)
+                require_session(origin)?;
+                self.require_shard()?.publish_each(publishes, fragment, ctx)
             }
             Op::Commit(commit) => {
-                numbered(origin)?;
-                self.shard_only()?.commit(commit, fragment, ctx)
+                require_session(origin)?;
+                self.require_shard()?.commit(commit, fragment, ctx)
             }
             Op::Purge { subscription } => {
-                numbered(origin)?;
-                self.shard_only()?.purge(subscription, ctx)
+                require_session(origin)?;
+                self.require_shard()?.purge(subscription, ctx)
             }
             Op::Cancel { topic, offset } => {
-                numbered(origin)?;
-                self.shard_only()?.cancel(topic, *offset, ctx)
+                require_session(origin)?;
+                self.require_shard()?.cancel(topic, *offset, ctx)
             }
             Op::Seek { subscription, to } => {
-                numbered(origin)?;
-                self.shard_only()?.seek(subscription, to, ctx)
+                require_session(origin)?;
+                self.require_shard()?.seek(subscription, to, ctx)
             }
             Op::Mark { subscription, mark } => {
-                numbered(origin)?;
-                self.shard_only()?.mark(subscription, mark, ctx)
+                require_session(origin)?;
+                self.require_shard()?.mark(subscription, mark, ctx)
             }
             Op::DeleteMark { subscription, mark } => {
-                numbered(origin)?;
-                self.shard_only()?.delete_mark(subscription, mark, ctx)
+                require_session(origin)?;
+                self.require_shard()?.delete_mark(subscription, mark, ctx)
             }
-            Op::Redrive { subscription, letters } => {
-                numbered(origin)?;
-                self.shard_only()?.redrive(subscription, letters, ctx)
+            Op::Redrive { subscription, numbers } => {
+                require_session(origin)?;
+                self.require_shard()?.redrive(subscription, numbers, ctx)
             }
             Op::RedriveToOrigin { subscription, positions } => {
-                numbered(origin)?;
-                self.shard_only()?.redrive_to_origin(subscription, positions, ctx)
+                require_session(origin)?;
+                self.require_shard()?.redrive_to_origin(subscription, positions, ctx)
             }
-            Op::Discard { subscription, letters } => {
-                numbered(origin)?;
-                self.shard_only()?.discard(subscription, letters, ctx)
+            Op::Discard { subscription, numbers } => {
+                require_session(origin)?;
+                self.require_shard()?.discard(subscription, numbers, ctx)
             }
             Op::JoinNode { .. }
             | Op::RemoveNode { .. }
@@ -122,7 +130,7 @@ impl Machine {
             | Op::MoveGroup { .. }
             | Op::GroupMoved { .. }
             | Op::BeginDrain { .. }
-            | Op::EndDrain { .. } => self.membership(op, origin, ctx),
+            | Op::EndDrain { .. } => self.execute_membership_op(op, origin, ctx),
             Op::CreateTopic { .. }
             | Op::ConfigureTopic { .. }
             | Op::DeleteTopic { .. }
@@ -134,32 +142,32 @@ impl Machine {
             | Op::BindTopic { .. }
             | Op::UnbindTopic { .. }
             | Op::CloseShard { .. }
-            | Op::OpenShard { .. } => self.metadata(op, ctx),
+            | Op::OpenShard { .. } => self.execute_metadata_op(op, ctx),
         }
     }
 
-    fn membership(&mut self, op: &Op, origin: Option<SessionId>, ctx: &mut Context<'_>) -> Reply {
-        let system = self.system_only()?;
+    fn execute_membership_op(&mut self, op: &Op, origin: Option<SessionId>, ctx: &mut Context<'_>) -> Reply {
+        let system = self.require_system()?;
         match op {
-            Op::JoinNode { node, zone, new } => system.join_node(node, zone, *new, ctx),
+            Op::JoinNode { node, zone, allow_new } => system.join_node(node, zone, *allow_new, ctx),
             Op::RemoveNode { node } => system.remove_node(*node, ctx),
             Op::ForgetNode { node } => {
-                by_leader(origin)?;
+                require_leader(origin)?;
                 system.forget_node(*node, ctx)
             }
             Op::MoveGroup { group, from, to } => {
-                by_leader(origin)?;
+                require_leader(origin)?;
                 system.move_group(*group, from, to, ctx)
             }
             Op::GroupMoved { group, to } => system.group_moved(*group, to, ctx),
-            Op::BeginDrain { node, lasts } => system.begin_drain(*node, *lasts, ctx),
+            Op::BeginDrain { node, duration } => system.begin_drain(*node, *duration, ctx),
             Op::EndDrain { node } => system.end_drain(*node, ctx),
-            _ => Err(Refusal::new(Reason::InvalidArgument, "this operation is not about nodes")),
+            _ => Err(Invalid::UnhandledOperation.into()),
         }
     }
 
-    fn metadata(&mut self, op: &Op, ctx: &mut Context<'_>) -> Reply {
-        let shard = self.shard_only()?;
+    fn execute_metadata_op(&mut self, op: &Op, ctx: &mut Context<'_>) -> Reply {
+        let shard = self.require_shard()?;
         match op {
             Op::CreateTopic { topic, config } => shard.create_topic(topic, config, ctx),
             Op::ConfigureTopic { topic, settings, mode } => {
@@ -181,63 +189,58 @@ impl Machine {
             Op::UnbindTopic { from, to, filter } => shard.unbind_topic(from, to, filter, ctx),
             Op::CloseShard { revision } => shard.close(*revision, ctx),
             Op::OpenShard { revision, place } => shard.open(*revision, *place, ctx),
-            _ => {
-                Err(Refusal::new(Reason::InvalidArgument, "this operation is not one of a shard's metadata"))
-            }
+            _ => Err(Invalid::UnhandledOperation.into()),
         }
     }
 
-    pub(crate) fn shard_only(&mut self) -> Result<&mut Shard, Refusal> {
+    pub(crate) fn require_shard(&mut self) -> Result<&mut Shard, OpError> {
         let group = self.group;
-        match &mut self.body {
-            Body::Shard(shard) => Ok(shard),
-            Body::System(_) => Err(wrong_group(group)),
+        match &mut self.state {
+            GroupState::Shard(shard) => Ok(shard),
+            GroupState::System(_) => Err(wrong_group(group)),
         }
     }
 
-    fn system_only(&mut self) -> Result<&mut System, Refusal> {
+    fn require_system(&mut self) -> Result<&mut System, OpError> {
         let group = self.group;
-        match &mut self.body {
-            Body::System(system) => Ok(system),
-            Body::Shard(_) => Err(wrong_group(group)),
+        match &mut self.state {
+            GroupState::System(system) => Ok(system),
+            GroupState::Shard(_) => Err(wrong_group(group)),
         }
     }
 
-    /// The node of the session through which a consumer is attached: only that session may act for it.
-    fn owner(&self, consumer: ConsumerId, origin: Option<SessionId>) -> Result<NodeId, Refusal> {
+    /// Checks that `origin` is the node session through which the consumer is attached, and returns that node. No other
+    /// session may act for the consumer.
+    fn require_consumer_session(
+        &self,
+        consumer: ConsumerId,
+        origin: Option<SessionId>,
+    ) -> Result<NodeId, OpError> {
         let node = self.sessions.node(consumer.session).filter(|_| origin == Some(consumer.session));
-        node.ok_or_else(|| {
-            let text = format!(
-                "consumer {consumer} belongs to another session, or to one that is over: attach again"
-            );
-            Refusal::new(Reason::ConsumerNotFound, text)
-        })
+        node.ok_or(OpError::ConsumerOfOtherSession(consumer))
     }
 }
 
-/// What would be done twice if it came twice needs a number.
-fn numbered(origin: Option<SessionId>) -> Result<(), Refusal> {
+/// Refuses an operation without a session. For operations that are not idempotent, and so need a sequence number.
+fn require_session(origin: Option<SessionId>) -> Result<(), OpError> {
     match origin {
         Some(_) => Ok(()),
-        None => {
-            Err(Refusal::new(Reason::InvalidArgument, "this operation needs a session and a sequence number"))
-        }
+        None => Err(Invalid::NeedsSession.into()),
     }
 }
 
-/// What only the leader of a group may propose.
-fn by_leader(origin: Option<SessionId>) -> Result<(), Refusal> {
+/// Refuses an operation that was not proposed by the group's leader itself.
+fn require_leader(origin: Option<SessionId>) -> Result<(), OpError> {
     match origin {
         None => Ok(()),
-        Some(_) => Err(Refusal::new(Reason::InvalidArgument, "only the leader of the group proposes this")),
+        Some(_) => Err(Invalid::NeedsLeader.into()),
     }
 }
 
-fn wrong_group(group: GroupId) -> Refusal {
-    let text = if group == GroupId::SYSTEM {
-        "group 0 holds no topics: send this to a shard of the namespace".to_owned()
+fn wrong_group(group: GroupId) -> OpError {
+    OpError::Invalid(if group == GroupId::SYSTEM {
+        Invalid::NeedsShard
     } else {
-        format!("group {group} is a shard: send this to group 0")
-    };
-    Refusal::new(Reason::InvalidArgument, text)
+        Invalid::NeedsSystemGroup(group)
+    })
 }

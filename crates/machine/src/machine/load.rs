@@ -1,10 +1,12 @@
-//! The machine as rows, and back. The shapes of the rows are in [`crate::rows`].
+//! Converts the state machine to rows and rebuilds it from rows. The row formats are defined in [`crate::rows`].
 
-use super::{Body, Machine};
-use crate::changes::Changes;
-use crate::commands::TooOld;
+use super::{GroupState, Machine};
+use crate::codec::encode_row;
+use crate::commands::UnsupportedVersion;
+use crate::rows::dirty::DirtyRows;
 use crate::rows::{self, LoadError, RowKey, meta::Meta};
-use quorate_types::probe;
+use crate::sessions::reply_cache::ReplyPage;
+use quorate_types::simulation;
 use quorate_types::{GroupId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,23 +17,27 @@ impl Machine {
         self.dirty.len()
     }
 
-    /// The rows that changed since the last call, in order of keys; `None`: the row is gone. Values are at most
-    /// 64 KiB (the answer to a settle with thousands of stale ranges alone may be some more).
+    /// Returns the rows that changed since the last call, in key order. A value of `None` means that the row was
+    /// deleted.
+    ///
+    /// Values are at most 64 KiB. The only exception is the cached reply to a settle with thousands of stale ranges,
+    /// which can be slightly larger.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let dirty = std::mem::take(&mut self.dirty);
         dirty.into_keys().into_iter().map(|key| (key.encode(), self.row(key))).collect()
     }
 
-    /// All rows, in order of keys.
+    /// Returns all rows, in key order.
     #[must_use]
     pub fn image(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         self.keys().into_iter().filter_map(|key| Some((key.encode(), self.row(key)?))).collect()
     }
 
-    /// Takes rows back, in any order. The machine that they were taken from and this one behave alike for ever.
+    /// Rebuilds a state machine from its rows, which may be in any order. The result behaves exactly like the state
+    /// machine that the rows were taken from.
     ///
     /// # Errors
-    /// [`LoadError`] when a row is of another version, malformed, or refers to one that is missing.
+    /// [`LoadError`] if a row has an unsupported version, is malformed, or refers to a missing row.
     pub fn load(
         group: GroupId,
         rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
@@ -46,7 +52,8 @@ impl Machine {
         }
         for (key, value) in &sorted {
             machine.load_row(*key, value)?;
-            // The first row says whether the state is that of a newer version, which may have rows that are unknown here.
+            // Report an unknown key only after the first row (`Meta`) is loaded. If the state has a newer version,
+            // unknown rows are expected and the version is the more useful error.
             if let Some(unknown) = unknown.take() {
                 return Err(LoadError::Key(unknown));
             }
@@ -55,55 +62,56 @@ impl Machine {
             return Err(LoadError::Key(unknown));
         }
         let sessions = &machine.sessions;
-        if let Body::Shard(shard) = &mut machine.body {
-            // Not all of its rows are there yet: its restore ends with this.
-            if !shard.is_filling() {
-                shard.loaded(|session| sessions.node(session).is_some())?;
+        if let GroupState::Shard(shard) = &mut machine.state {
+            // A shard that is being restored does not have all of its rows yet. The last step of the restore makes this
+            // call.
+            if !shard.is_restoring() {
+                shard.finish_loading(|session| sessions.node(session).is_some())?;
             }
         }
-        // A machine of no rows is new: its first checkpoint must write what it begins with.
+        // Without rows the state machine is new, and its first checkpoint must write the initial rows.
         if !sorted.is_empty() {
-            machine.dirty = Changes::default();
+            machine.dirty = DirtyRows::default();
         }
         Ok(machine)
     }
 
     fn keys(&self) -> BTreeSet<RowKey> {
-        let mut keys = match &self.body {
-            Body::Shard(shard) => shard.keys(),
-            Body::System(system) => system.keys(),
+        let mut keys = match &self.state {
+            GroupState::Shard(shard) => shard.row_keys(),
+            GroupState::System(system) => system.keys(),
         };
         keys.extend([RowKey::Meta, RowKey::Limits]);
         for (id, session) in self.sessions.iter() {
             keys.insert(RowKey::Session(*id));
-            let of = session.pages_of(*id);
-            keys.extend(session.answers.pages().keys().map(|page| RowKey::Answers(of, *page)));
+            let of = session.reply_rows_id(*id);
+            keys.extend(session.replies.pages().keys().map(|page| RowKey::ReplyPage(of, *page)));
         }
         let producers = &self.sessions.producers;
-        keys.extend((!producers.gone().is_empty()).then_some(RowKey::GoneProducers));
+        keys.extend((!producers.expired().is_empty()).then_some(RowKey::ExpiredProducers));
         keys.extend((!producers.fenced().is_empty()).then_some(RowKey::FencedProducers));
         keys
     }
 
     pub(crate) fn row(&self, key: RowKey) -> Option<Vec<u8>> {
-        match (key, &self.body) {
+        match (key, &self.state) {
             (RowKey::Meta, _) => Some(rows::meta::encode(&self.meta())),
-            (RowKey::Limits, _) => Some(rows::limits::encode(&self.limits)),
+            (RowKey::Limits, _) => Some(encode_row(&self.limits)),
             (RowKey::Session(id), _) => self.sessions.get(id).map(rows::session::encode),
-            (RowKey::Answers(id, page), _) => {
-                let owner = self.sessions.producers.by_first(id).unwrap_or(id);
-                self.sessions.get(owner)?.answers.pages().get(&page).map(rows::answers::encode)
+            (RowKey::ReplyPage(id, page), _) => {
+                let owner = self.sessions.producers.by_first_session(id).unwrap_or(id);
+                self.sessions.get(owner)?.replies.pages().get(&page).map(encode_row)
             }
-            (RowKey::GoneProducers, _) => {
-                let gone = self.sessions.producers.gone();
-                (!gone.is_empty()).then(|| rows::gone_producers::encode(gone))
+            (RowKey::ExpiredProducers, _) => {
+                let expired = self.sessions.producers.expired();
+                (!expired.is_empty()).then(|| encode_row(expired))
             }
             (RowKey::FencedProducers, _) => {
                 let fenced = self.sessions.producers.fenced();
-                (!fenced.is_empty()).then(|| rows::fenced_producers::encode(fenced))
+                (!fenced.is_empty()).then(|| encode_row(fenced))
             }
-            (_, Body::Shard(shard)) => shard.row(key),
-            (_, Body::System(system)) => system.row(key),
+            (_, GroupState::Shard(shard)) => shard.row(key),
+            (_, GroupState::System(system)) => system.row(key),
         }
     }
 
@@ -116,43 +124,45 @@ impl Machine {
             last_session: self.sessions.last_id,
             ..Meta::default()
         };
-        match &self.body {
-            Body::Shard(s) => Meta {
-                last_topic: s.last_topic,
-                last_subscription: s.last_subscription,
+        match &self.state {
+            GroupState::Shard(s) => Meta {
+                last_topic: s.last_topic_id,
+                last_subscription: s.last_subscription_id,
                 last_binding: s.last_binding,
                 first_position: s.first_position,
                 ..meta
             },
-            Body::System(s) => Meta { last_namespace: s.last_namespace, last_group: s.last_group, ..meta },
+            GroupState::System(s) => {
+                Meta { last_namespace: s.last_namespace, last_group: s.last_group, ..meta }
+            }
         }
     }
 
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
-        let bad = |source| LoadError::value(key, source);
+        let invalid_row = |source| LoadError::value(key, source);
         match key {
-            RowKey::Meta => self.load_meta(&rows::meta::decode(bytes).map_err(bad)?)?,
-            RowKey::Limits => self.limits = rows::limits::decode(bytes).map_err(bad)?,
+            RowKey::Meta => self.load_meta(&rows::meta::decode(bytes).map_err(invalid_row)?)?,
+            RowKey::Limits => self.limits = rows::decode(key, bytes)?,
             RowKey::Session(id) => {
-                let mut session = rows::session::decode(bytes).map_err(bad)?;
-                if probe::planted("a snapshot forgets the numbers of sessions") {
-                    session.last = 0;
+                let mut session = rows::session::decode(bytes).map_err(invalid_row)?;
+                if simulation::bug_enabled("a snapshot loses session sequence numbers") {
+                    session.last_sequence = 0;
                 }
                 if session.producer().is_some_and(|p| self.sessions.producer(&p.name).is_some()) {
                     return Err(LoadError::contradiction(key));
                 }
                 self.sessions.insert(id, session);
             }
-            RowKey::GoneProducers => {
-                self.sessions.producers.load_gone(rows::gone_producers::decode(bytes).map_err(bad)?);
+            RowKey::ExpiredProducers => {
+                self.sessions.producers.load_expired(rows::decode(key, bytes)?);
             }
             RowKey::FencedProducers => {
-                self.sessions.producers.load_fenced(rows::fenced_producers::decode(bytes).map_err(bad)?);
+                self.sessions.producers.load_fenced(rows::decode(key, bytes)?);
             }
-            RowKey::Answers(id, first) => self.load_answers(key, id, first, bytes)?,
-            _ => match &mut self.body {
-                Body::Shard(shard) => shard.load_row(key, bytes)?,
-                Body::System(system) => system.load_row(key, bytes)?,
+            RowKey::ReplyPage(id, first) => self.load_reply_page(key, id, first, bytes)?,
+            _ => match &mut self.state {
+                GroupState::Shard(shard) => shard.load_row(key, bytes)?,
+                GroupState::System(system) => system.load_row(key, bytes)?,
             },
         }
         Ok(())
@@ -160,40 +170,42 @@ impl Machine {
 
     fn load_meta(&mut self, meta: &Meta) -> Result<(), LoadError> {
         if meta.version > Self::VERSION {
-            return Err(LoadError::Newer(TooOld { needed: meta.version, known: Self::VERSION }));
+            return Err(LoadError::Newer(UnsupportedVersion { needed: meta.version, known: Self::VERSION }));
         }
         self.version = meta.version;
         (self.applied, self.now, self.hash) = (meta.applied, meta.now, meta.hash);
         self.sessions.last_id = meta.last_session;
-        match &mut self.body {
-            Body::Shard(s) => {
-                (s.last_topic, s.last_subscription) = (meta.last_topic, meta.last_subscription);
+        match &mut self.state {
+            GroupState::Shard(s) => {
+                (s.last_topic_id, s.last_subscription_id) = (meta.last_topic, meta.last_subscription);
                 s.last_binding = meta.last_binding;
                 s.first_position = meta.first_position;
             }
-            Body::System(s) => (s.last_namespace, s.last_group) = (meta.last_namespace, meta.last_group),
+            GroupState::System(s) => {
+                (s.last_namespace, s.last_group) = (meta.last_namespace, meta.last_group)
+            }
         }
         Ok(())
     }
 
-    fn load_answers(
+    fn load_reply_page(
         &mut self,
         key: RowKey,
         id: SessionId,
         first: u64,
         bytes: &[u8],
     ) -> Result<(), LoadError> {
-        let page = rows::answers::decode(bytes).map_err(|source| LoadError::value(key, source))?;
-        let owner = self.sessions.producers.by_first(id).unwrap_or(id);
+        let page: ReplyPage = rows::decode(key, bytes)?;
+        let owner = self.sessions.producers.by_first_session(id).unwrap_or(id);
         let session = self.sessions.get(owner).ok_or_else(|| LoadError::dangling(key))?;
-        if probe::planted("a snapshot forgets the numbers of sessions") {
+        if simulation::bug_enabled("a snapshot loses session sequence numbers") {
             return Ok(());
         }
         let end = first.checked_add(u64::from(page.count));
-        if page.count == 0 || end.is_none_or(|end| end - 1 > session.last) {
+        if page.count == 0 || end.is_none_or(|end| end - 1 > session.last_sequence) {
             return Err(LoadError::contradiction(key));
         }
-        self.sessions.insert_answers(owner, first, page);
+        self.sessions.insert_reply_page(owner, first, page);
         Ok(())
     }
 }
@@ -203,13 +215,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_newer_program_left_is_told_as_such_whatever_rows_it_has() {
+    fn newer_version_is_reported_before_unknown_rows() {
         let load = |version| {
             let meta = rows::meta::encode(&Meta { version, ..Meta::default() });
             Machine::load(GroupId::SYSTEM, [(vec![255], vec![]), (RowKey::Meta.encode(), meta)]).err()
         };
         let (needed, known) = (Machine::VERSION + 1, Machine::VERSION);
-        assert_eq!(load(needed), Some(LoadError::Newer(TooOld { needed, known })));
+        assert_eq!(load(needed), Some(LoadError::Newer(UnsupportedVersion { needed, known })));
         assert_eq!(load(known), Some(LoadError::Key(vec![255])));
         let without = Machine::load(GroupId::SYSTEM, [(vec![255], vec![])]);
         assert_eq!(without.err(), Some(LoadError::Key(vec![255])));

@@ -1,30 +1,31 @@
-//! How much work an operation is, in the steps of [`quorate_types::Limits::steps_max`].
+//! Estimates the work of an operation in *steps*, the unit of [`quorate_types::Limits::steps_max`].
 
 use super::Machine;
+use crate::message::options::MessageOptions;
+use crate::op::publishes::{RunView, Runs};
+use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{CommitSettle, Op};
-use crate::options::MessageOptions;
-use crate::publishes::{RunView, Runs};
-use crate::settlement::{Settlement, Verdict};
 use crate::shard::{STEPS_PER_LEASE, STEPS_PER_ROUTE, Shard};
 use quorate_types::{ConsumerId, TopicId};
 
-/// Steps of an operation that looks through all topics that pass messages on, for each topic: up to 64 others are looked at.
-const STEPS_PER_PASSING_TOPIC: u64 = 20;
-/// Steps that a new binding takes.
+/// Steps per topic for an operation that checks the forwarding between all topics. Each topic can lead to up to 64
+/// others.
+const STEPS_PER_FORWARDING_TOPIC: u64 = 20;
+/// Steps for creating one binding.
 const STEPS_PER_BINDING: u64 = 20;
 
 /// How the steps of routing are estimated.
 #[derive(Clone, Copy)]
 enum Estimate {
-    /// Assumes that every binding matches, which takes no routing.
-    Bound,
+    /// An upper bound that assumes that every binding matches, and so needs no routing.
+    UpperBound,
     /// Routes the messages.
     Routed,
 }
 
 impl Machine {
-    /// How many of the first operations take at most `steps_max` steps together if they are applied now; at least one. The leader
-    /// fills entries by it, so that no entry keeps a replica busy for long.
+    /// The number of leading operations that together take at most `steps_max` steps if they are applied now, but at
+    /// least one. The leader uses it to size log entries, so that no entry keeps a replica busy for long.
     ///
     /// Messages are routed for this only if the operations would exceed `steps_max` with every binding matching.
     #[must_use]
@@ -37,10 +38,11 @@ impl Machine {
             };
             ops.iter().take_while(fits).count()
         };
-        if count(Estimate::Bound) == ops.len() { ops.len() } else { count(Estimate::Routed).max(1) }
+        if count(Estimate::UpperBound) == ops.len() { ops.len() } else { count(Estimate::Routed).max(1) }
     }
 
-    /// About how many steps an operation takes if it is applied now, up to the limit of one operation.
+    /// The approximate number of steps that an operation takes if it is applied now, capped at the limit for one
+    /// operation.
     #[must_use]
     pub fn steps_of(&self, op: &Op) -> u64 {
         self.estimate(op, Estimate::Routed, self.limits.steps_max.into())
@@ -48,7 +50,7 @@ impl Machine {
 
     /// The steps of an operation, up to `steps_max`. The estimate itself stops after that much work.
     fn estimate(&self, op: &Op, estimate: Estimate, steps_max: u64) -> u64 {
-        let mut steps = self.steps_beside_messages(op);
+        let mut steps = self.base_steps(op);
         let Some(shard) = self.shard() else { return steps };
         let mut add = |part: &dyn Fn(u64) -> u64| {
             if steps < steps_max {
@@ -61,8 +63,10 @@ impl Machine {
             }
             Op::Commit(commit) => {
                 for CommitSettle { subscription, token, settlements, .. } in &commit.settles {
-                    let holder =
-                        shard.subscription_names.get(subscription).and_then(|id| shard.holder(*id, token));
+                    let holder = shard
+                        .subscription_names
+                        .get(subscription)
+                        .and_then(|id| shard.consumer_by_token(*id, token));
                     let Some(consumer) = holder else { continue };
                     add(&|left| shard.steps_of_settle(consumer, settlements, estimate, left));
                 }
@@ -79,13 +83,13 @@ impl Machine {
     }
 
     /// The steps of an operation apart from its publishes and settlements. Some operations visit all topics or subscriptions.
-    pub(super) fn steps_beside_messages(&self, op: &Op) -> u64 {
+    pub(super) fn base_steps(&self, op: &Op) -> u64 {
         let Some(shard) = self.shard() else { return 1 };
         let (topics, subscriptions) = (shard.topics.len() as u64, shard.subscriptions.len() as u64);
         match op {
             Op::CreateTopic { config, .. } if config.alternate_topic.is_none() => 1,
             Op::CreateTopic { .. } | Op::ConfigureTopic { .. } | Op::BindTopic { .. } => {
-                1 + topics * STEPS_PER_PASSING_TOPIC
+                1 + topics * STEPS_PER_FORWARDING_TOPIC
             }
             Op::DeleteTopic { .. } | Op::DeleteSubscription { .. } => 1 + topics + subscriptions,
             Op::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
@@ -94,7 +98,7 @@ impl Machine {
                 1 + u64::from(self.limits.credit_max.min(*credit)) * STEPS_PER_LEASE
             }
             Op::Detach { consumer, .. } => {
-                1 + shard.consumers.get(consumer).map_or(0, |c| c.leases.len() as u64) * STEPS_PER_LEASE
+                1 + shard.consumers.get(consumer).map_or(0, |c| c.lease_starts.len() as u64) * STEPS_PER_LEASE
             }
             _ => 1,
         }
@@ -104,16 +108,16 @@ impl Machine {
 impl Shard {
     fn steps_of_routing(&self, topic: TopicId, runs: Runs<'_>, estimate: Estimate, steps_max: u64) -> u64 {
         match estimate {
-            Estimate::Bound => self.routing_steps_bound(topic, runs.counts().count() as u64),
+            Estimate::UpperBound => self.routing_steps_bound(topic, runs.counts().count() as u64),
             Estimate::Routed => {
                 let mut steps_left = steps_max;
-                self.routing_within(topic, runs, &mut steps_left);
+                self.route_within(topic, runs, &mut steps_left);
                 steps_max - steps_left
             }
         }
     }
 
-    /// The steps for the leases that settlements reach, and for routing the dead letters that they cause.
+    /// The steps for the leases that the settlements cover, and for routing the dead letters that they cause.
     fn steps_of_settle(
         &self,
         id: ConsumerId,
@@ -126,22 +130,24 @@ impl Shard {
         let (mut leases, mut dead_letters) = (0, 0);
         for settlement in settlements {
             let messages = settlement.last.saturating_sub(settlement.first).saturating_add(1);
-            leases += messages.min(consumer.leases.len() as u64 + 1);
-            let gives_up = match settlement.verdict {
+            leases += messages.min(consumer.lease_starts.len() as u64 + 1);
+            let causes_dead_letters = match settlement.verdict {
                 Verdict::Reject => true,
-                Verdict::Nack | Verdict::NackAfter { .. } => subscription.config.is_last(settlement.attempt),
+                Verdict::Nack | Verdict::NackAfter { .. } => {
+                    subscription.config.is_last_attempt(settlement.attempt)
+                }
                 Verdict::Ack | Verdict::Extend | Verdict::Release => false,
             };
-            if gives_up {
+            if causes_dead_letters {
                 dead_letters += messages.min(consumer.outstanding);
             }
         }
         let target = if dead_letters > 0 { self.dead_letter_topic(subscription.id) } else { None };
-        let steps_per_letter = target.map_or(0, |target| {
+        let steps_per_dead_letter = target.map_or(0, |target| {
             let run =
                 RunView { subject: subscription.name.as_str(), count: 1, options: MessageOptions::default() };
             self.steps_of_routing(target, Runs::Listed(&[run]), estimate, steps_max)
         });
-        (leases * STEPS_PER_LEASE).saturating_add(dead_letters.saturating_mul(steps_per_letter))
+        (leases * STEPS_PER_LEASE).saturating_add(dead_letters.saturating_mul(steps_per_dead_letter))
     }
 }

@@ -1,20 +1,21 @@
-//! What a leader has found in blocks, which apply does not read.
+//! Arguments of the operations that report what the leader has read from blocks: compaction, merging and backfill.
+//! `apply` never reads blocks itself.
 
-use crate::options::MessageOptions;
+use crate::message::options::MessageOptions;
 use quorate_types::{SubscriptionId, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// A block that is written anew.
+/// A block that is replaced by copies of the messages that are still needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactedBlock {
-    /// Of this topic,
+    /// The topic of the block.
     pub topic: TopicId,
-    /// with this first offset,
+    /// The offset of the block's first message.
     pub first: u64,
-    /// in this entry.
+    /// The index of the log entry that holds the block.
     pub index: u64,
-    /// What is needed of it, in order.
-    pub runs: Vec<KeptRun>,
+    /// The runs that are still needed, in ascending order.
+    pub runs: Vec<RetainedRun>,
     /// All runs of subscriptions that contain messages of the block, in ascending order.
     pub unsettled: Vec<RunRef>,
 }
@@ -25,58 +26,58 @@ pub struct RunRef {
     /// The subscription.
     pub subscription: SubscriptionId,
     /// The first message of the run.
-    pub place: RunPlace,
+    pub location: RunLocation,
 }
 
-/// The place of a message in a subscription.
+/// The location of a message in a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum RunPlace {
+pub enum RunLocation {
     /// Ready, leased or delayed at this position.
     Queued(u64),
     /// The dead letter with this number.
     Dead(u64),
 }
 
-/// Consecutive messages of a block that are needed, with their fragment.
+/// Consecutive messages of a compacted block that are still needed. They form one fragment of the new entry's block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptRun {
-    /// Offset of the first.
+pub struct RetainedRun {
+    /// The offset of the first message.
     pub offset: u64,
-    /// How many, at least 1.
+    /// Number of messages, at least 1.
     pub count: u32,
-    /// Length of their fragment of the entry's block.
+    /// Length of the fragment, in bytes.
     pub fragment_bytes: u32,
 }
 
-/// Several blocks that become one.
+/// A block that replaces several consecutive blocks of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GatheredBlock {
-    /// Of this topic,
+pub struct MergedBlock {
+    /// The topic of the blocks.
     pub topic: TopicId,
-    /// from this offset on,
+    /// The offset of the first message.
     pub first: u64,
-    /// one behind the other.
-    pub parts: Vec<GatheredPart>,
-    /// Length of their messages' fragment of the entry's block.
+    /// The blocks to merge, in the order of their offsets.
+    pub parts: Vec<MergeSource>,
+    /// Length of the fragment that holds all their messages in the new entry's block, in bytes.
     pub fragment_bytes: u32,
 }
 
-/// One of several blocks that become one.
+/// One of the blocks that are merged into a [`MergedBlock`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GatheredPart {
-    /// The entry in which it lies.
+pub struct MergeSource {
+    /// The index of the log entry that holds the block.
     pub index: u64,
-    /// How many messages it has.
+    /// Number of messages in the block.
     pub count: u32,
 }
 
-/// Consecutive messages of a topic that a filter selects.
+/// Consecutive messages of a topic that match a selector during a backfill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Match {
-    /// Offset of the first.
+    /// The offset of the first message.
     pub offset: u64,
-    /// How many, at least 1.
+    /// Number of messages, at least 1.
     pub count: u64,
-    /// What was asked for them when they were published.
+    /// The options that the messages were published with.
     pub options: MessageOptions,
 }

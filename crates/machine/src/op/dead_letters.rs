@@ -1,14 +1,14 @@
-//! Which dead letters of a subscription an operation is about.
+//! Selects the dead letters that a redrive or a discard applies to.
 
 use serde::{Deserialize, Serialize};
 
-/// Dead letters whose numbers, or positions, are in this range. Numbers without a dead letter are ignored: it may have ended since it
-/// was listed.
+/// An inclusive range of dead-letter numbers, or of positions. Numbers without a dead letter are ignored, because a
+/// dead letter may have been removed since it was listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterRange {
-    /// From this number on
+    /// The first number.
     pub first: u64,
-    /// up to this one, included.
+    /// The last number (inclusive).
     pub last: u64,
 }
 

@@ -1,24 +1,24 @@
-//! What tells those that may come twice from each other.
+//! Identities by which the state machine recognizes a producer or consumer that reconnects or retries.
 
 use serde::{Deserialize, Serialize};
 
-/// What tells one opener of a producer from all others.
+/// A random id that distinguishes one client instance that opens a producer from all others.
 pub type ProducerInstance = [u8; 16];
 
-/// What tells a consumer from all others.
+/// A random id that distinguishes one consumer from all others.
 pub type ConsumerToken = [u8; ConsumerIdentity::TOKEN_BYTES];
 
-/// Who a consumer is, whatever connection it has.
+/// The identity of a consumer, which outlives its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerIdentity {
-    /// Drawn at random once, and the same with each attach of the consumer. Another consumer has another one.
+    /// Chosen at random once, and sent with every attach of this consumer.
     pub token: ConsumerToken,
-    /// Which of its attaches this is: each has a higher one than those before it. One that comes late, after the consumer
-    /// has gone on to another node, is known by it and refused.
+    /// Increases with every attach of this consumer. An attach that arrives late, after the consumer has attached
+    /// through another node, has a lower epoch and is refused.
     pub epoch: u64,
 }
 
 impl ConsumerIdentity {
-    /// Enough random bits that no two consumers ever draw the same.
+    /// Length of a token: enough random bits that two consumers never choose the same one.
     pub const TOKEN_BYTES: usize = 16;
 }

@@ -1,23 +1,23 @@
-//! What a node says of itself.
+//! The identity and the addresses that a node reports to the system group.
 
 use quorate_types::{Incarnation, NodeId, Voter};
 use serde::{Deserialize, Serialize};
 
-/// A node as the cluster knows it.
+/// A node of the cluster, as recorded in the system group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// Its id.
+    /// The id of the node.
     pub node: NodeId,
-    /// The life of its disk that counts.
+    /// The node's current incarnation, which changes when the node starts with an empty disk.
     pub incarnation: Incarnation,
-    /// Where peers reach it, `host:port`.
+    /// The address for other nodes, as `host:port`.
     pub peer_address: String,
-    /// Where clients reach it, `host:port`.
+    /// The address for clients, as `host:port`.
     pub client_address: String,
 }
 
 impl NodeRecord {
-    /// The node in the life that counts.
+    /// The node as a Raft voter, in its current incarnation.
     #[must_use]
     pub fn voter(&self) -> Voter {
         Voter { node: self.node, incarnation: self.incarnation }

@@ -1,75 +1,77 @@
-//! What is published, and what is done together with it.
+//! Arguments of the publish and commit operations.
 
 use super::ConsumerToken;
-use crate::options::MessageOptions;
-use crate::publishes::{PublishView, Publishes, Runs};
-use crate::settlement::Settlement;
+use super::publishes::{PublishView, Publishes, Runs};
+use super::settlement::Settlement;
+use crate::message::options::MessageOptions;
 use quorate_types::{Subject, SubscriptionName, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// Messages for one topic. What routing needs is here; headers and payload are in the block.
+/// Messages for one topic. This struct holds the routing data; headers and payloads are in the entry's block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publish {
-    /// Where to.
+    /// The topic to publish to.
     pub topic: TopicName,
-    /// The messages in order, consecutive ones with the same routing data as one run.
+    /// The messages in order. Consecutive messages with the same routing data form one run.
     pub runs: Vec<PublishRun>,
-    /// Length of this publish's fragment of the block.
+    /// Length of this publish's fragment of the block, in bytes.
     pub fragment_bytes: u32,
-    /// The largest message in it, in bytes, for the limit.
+    /// Size of the largest message, in bytes. Checked against the message size limit.
     pub message_bytes_max: u32,
-    /// Create the topic, with default settings, when there is none: the gateway's `auto_create_topics`.
+    /// Whether to create the topic with default settings if it does not exist (the gateway's `auto_create_topics`
+    /// setting).
     pub create_topic: bool,
-    /// Refuse all of it (`UNROUTABLE`) if one of its messages is for no subscription, neither here nor where it is
-    /// passed on to. A binding with headers counts as if it had none: nobody looks into the messages.
+    /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no subscription, either
+    /// directly or through forwarding. Header conditions of bindings are ignored, because `apply` does not read
+    /// messages.
     pub mandatory: bool,
 }
 
 /// Consecutive messages with the same routing data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishRun {
-    /// Their routing key.
+    /// The subject (routing key) of the messages.
     pub subject: Subject,
-    /// How many, at least 1.
+    /// Number of messages, at least 1.
     pub count: u32,
-    /// What else is asked for them.
+    /// The options of the messages.
     pub options: MessageOptions,
 }
 
-/// Leases that end, and messages that are appended, together.
+/// Settlements and publishes that are applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit {
-    /// The leases, by who holds them. A consumer may come more than once, a message may not.
+    /// The settlements, grouped by consumer. A consumer may occur more than once, but a message may not.
     pub settles: Vec<CommitSettle>,
-    /// The messages, in the publisher's order; there may be none.
+    /// The publishes, in the publisher's order. May be empty.
     pub publishes: Publishes,
-    /// Refuse the commit unless it stores each of its messages: not if a topic knows one by its id (`ALREADY_PUBLISHED`), or if one
-    /// would be discarded (`UNROUTABLE`).
+    /// Whether to refuse the commit unless all of its messages are stored. A message is not stored if its topic
+    /// recognizes the message id (`ALREADY_PUBLISHED`), or if it would be discarded (`UNROUTABLE`).
     pub must_store: bool,
 }
 
-/// Leases of one consumer that a commit ends.
+/// The settlements of one consumer in a commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitSettle {
-    /// Where they are.
+    /// The subscription of the leases.
     pub subscription: SubscriptionName,
-    /// Who holds them: the identity under which it is attached now. Nobody else knows it.
+    /// The identity token of the consumer that holds the leases. Only that consumer knows the token.
     pub token: ConsumerToken,
     /// Epoch of the attach that received the messages; 0 if the client does not count its attaches. The leases of another attach are
     /// stale even if their positions and attempts match, as they can in a namespace that was created again or restored.
     pub epoch: u64,
-    /// What to end, and how.
+    /// The ranges of positions to settle, each with its verdict.
     pub settlements: Vec<Settlement>,
 }
 
 impl Publish {
-    /// Messages in it.
+    /// Number of messages in the publish.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.runs.iter().map(|r| u64::from(r.count)).sum()
     }
 
-    /// It, as it is applied.
+    /// A borrowed view of the publish, which is the form that `apply` works with.
     #[must_use]
     pub fn view(&self) -> PublishView<'_> {
         PublishView {

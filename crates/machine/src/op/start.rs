@@ -1,26 +1,27 @@
-//! Where subscriptions begin, or go.
+//! Start points of bindings, and targets of seeks.
 
 use quorate_types::{MarkName, Millis};
 use serde::{Deserialize, Serialize};
 
-/// Where a new binding begins.
+/// The point in a topic from which a binding routes messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Start {
-    /// With what is published from now on.
+    /// Only messages that are published from now on.
     #[default]
     Latest,
-    /// With this offset, or the first one kept after it; with 0 everything that the topic keeps.
+    /// The first retained message at or after this offset. 0 selects all retained messages.
     Offset(u64),
-    /// With the first message kept that was stored at this time or later.
+    /// The first retained message that was stored at or after this time.
     Time(Millis),
 }
 
-/// Where a subscription is moved.
+/// The target of a seek.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeekTo {
-    /// Of each topic to this start. An offset is one of a topic: exactly one must be bound.
+    /// The same start in every bound topic. An offset is specific to one topic, so it requires that exactly one topic
+    /// is bound.
     Start(Start),
-    /// To where the subscription was when it got the mark. Topics that were bound since then begin with what is published from
-    /// now on.
+    /// The offsets that a mark has saved. Topics that were bound after the mark was made start with newly published
+    /// messages.
     Mark(MarkName),
 }

@@ -1,4 +1,5 @@
-//! One row per binding: a subscription may have a thousand, with a filter of 255 bytes and sixteen headers each.
+//! One row per binding. Bindings are not part of the subscription's row, because it may have a thousand, each with a
+//! 255-byte filter and sixteen headers.
 
 use crate::codec::{DecodeError, decode_row, encode_row};
 use quorate_types::Selector;
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BindingRow {
     pub(crate) selector: Selector,
-    /// The first offset that it selects from.
+    /// The first offset that the binding applies to.
     pub(crate) from: u64,
 }
 
@@ -38,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_that_could_not_be_bound_is_refused() {
+    fn invalid_selector_is_refused() {
         let none: Option<u8> = None;
         assert!(decode(&encode_row(&("a*", none, 0u64))).is_err());
         assert!(decode(&encode_row(&("a.*", none, 0u64))).is_ok());

@@ -1,4 +1,4 @@
-//! One row per attached consumer. What it holds is in the pages of its subscription.
+//! One row per attached consumer. Its leases are stored in the message pages of its subscription.
 
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::op::ConsumerIdentity;
@@ -19,8 +19,18 @@ pub(crate) struct ConsumerRow {
 }
 
 pub(crate) fn encode(consumer: &Consumer) -> Vec<u8> {
-    let Consumer { node, subscription, credit, granted, holding, priority, place, identity, .. } = *consumer;
-    encode_row(&ConsumerRow { node, subscription, credit, granted, holding, priority, place, identity })
+    let Consumer { node, subscription, credit, granted, holding, priority, attach_order, identity, .. } =
+        *consumer;
+    encode_row(&ConsumerRow {
+        node,
+        subscription,
+        credit,
+        granted,
+        holding,
+        priority,
+        place: attach_order,
+        identity,
+    })
 }
 
 pub(crate) fn decode(id: ConsumerId, bytes: &[u8]) -> Result<Consumer, DecodeError> {

@@ -1,4 +1,5 @@
-//! One row per mark of a subscription: it may have a hundred, each with an offset for each of a thousand topics.
+//! One row per mark. Marks are not part of the subscription's row, because it may have a hundred, each with offsets for
+//! a thousand topics.
 
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::shard::Mark;
@@ -33,7 +34,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_mark_fits_a_row_of_the_store() {
+    fn largest_mark_fits_in_a_row() {
         let name = MarkName::parse(&"m".repeat(200)).unwrap();
         let offsets = (0..1_000).map(|i| (TopicId::new(u64::MAX - i), u64::MAX)).collect();
         let mark = Mark { number: 0, at: Millis::new(u64::MAX), offsets };

@@ -1,6 +1,6 @@
-//! One row: time, the chain, the position in the log, and the counters that ids come from.
+//! The row with a group's log time, hash chain, last applied log id, version and id counters.
 
-use crate::codec::{DecodeError, counted, decode_row, encode_row};
+use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use quorate_types::{LogId, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ pub(crate) struct Meta {
     pub(crate) applied: Option<LogId>,
     pub(crate) now: Millis,
     pub(crate) hash: u64,
-    /// Of the state machine.
+    /// The version of the state machine.
     pub(crate) version: u32,
     pub(crate) last_session: u64,
     pub(crate) last_topic: u64,
@@ -26,7 +26,7 @@ pub(crate) fn encode(meta: &Meta) -> Vec<u8> {
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Meta, DecodeError> {
     let meta: Meta = decode_row(bytes)?;
-    counted(&[meta.first_position])?;
+    check_counters(&[meta.first_position])?;
     Ok(meta)
 }
 

@@ -1,53 +1,62 @@
-//! One row per session. Its answers have rows of their own, so that an idle session costs nothing.
+//! One row per session. The reply cache is stored in separate rows, so that only the pages that change are rewritten.
 
-use crate::answers::Answers;
-use crate::codec::{DecodeError, counted, decode_row, encode_row};
-use crate::sessions::{Party, Session};
+use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
+use crate::sessions::reply_cache::ReplyCache;
+use crate::sessions::{Session, SessionKind};
 use quorate_types::Millis;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SessionRow {
-    party: Party,
-    last: u64,
-    seen: Millis,
+    kind: SessionKind,
+    last_sequence: u64,
+    last_active: Millis,
 }
 
 pub(crate) fn encode(session: &Session) -> Vec<u8> {
-    encode_row(&SessionRow { party: session.party.clone(), last: session.last, seen: session.seen })
+    encode_row(&SessionRow {
+        kind: session.kind.clone(),
+        last_sequence: session.last_sequence,
+        last_active: session.last_active,
+    })
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Session, DecodeError> {
-    let SessionRow { party, last, seen } = decode_row(bytes)?;
-    let epoch = if let Party::Producer(producer) = &party { producer.epoch } else { 0 };
-    counted(&[last, epoch])?;
-    Ok(Session { party, last, seen, answers: Answers::default() })
+    let SessionRow { kind, last_sequence, last_active } = decode_row(bytes)?;
+    let epoch = if let SessionKind::Producer(producer) = &kind { producer.epoch } else { 0 };
+    check_counters(&[last_sequence, epoch])?;
+    Ok(Session { kind, last_sequence, last_active, replies: ReplyCache::default() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::KeyHash;
-    use crate::producers::Producer;
+    use crate::message::options::KeyHash;
+    use crate::sessions::producers::Producer;
     use quorate_types::{BootId, NodeId, ProducerName, SessionId};
     use std::time::Duration;
 
     #[test]
     fn round_trip() {
-        let node = Party::Node { node: NodeId::new(3), boot: BootId::new(9) };
+        let node = SessionKind::Node { node: NodeId::new(3), boot: BootId::new(9) };
         let producer = Producer {
             name: ProducerName::parse("ingest").unwrap(),
             timeout: Duration::from_secs(60),
             epoch: 300,
             instance: Some([7; 16]),
-            began: SessionId::new(1),
-            former: Some((SessionId::new(2), None)),
+            first_session: SessionId::new(1),
+            previous: Some((SessionId::new(2), None)),
             owner: KeyHash::of(b"anna"),
         };
         let owner = KeyHash::of(b"anna");
-        let client = Party::Client { owner, timeout: Duration::from_millis(1_500) };
-        for party in [node, client, Party::Producer(Box::new(producer))] {
-            let session = Session { party, last: 70_000, seen: Millis::new(5), answers: Answers::default() };
+        let client = SessionKind::Client { owner, timeout: Duration::from_millis(1_500) };
+        for kind in [node, client, SessionKind::Producer(Box::new(producer))] {
+            let session = Session {
+                kind,
+                last_sequence: 70_000,
+                last_active: Millis::new(5),
+                replies: ReplyCache::default(),
+            };
             assert_eq!(decode(&encode(&session)), Ok(session));
         }
     }

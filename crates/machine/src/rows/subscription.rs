@@ -1,8 +1,9 @@
-//! One row per subscription. Its messages are in pages; what is ready, leased and delayed is counted from them.
+//! One row per subscription. Its messages are stored in pages, and the counts of ready, leased, delayed and dead
+//! messages are derived from those pages.
 
-use crate::codec::{DecodeError, counted, decode_row, encode_row};
+use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::SubscriptionConfig;
-use crate::ledger::Ledger;
+use crate::message::counters::MessageCounters;
 use crate::shard::{DeadLetters, Subscription};
 use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName};
 use serde::{Deserialize, Serialize};
@@ -11,13 +12,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct SubscriptionRow {
     name: SubscriptionName,
     config: SubscriptionConfig,
-    ledger: Ledger,
+    counters: MessageCounters,
     backlog_bytes: u64,
     next_position: u64,
-    doomed: bool,
+    deleting: bool,
     purge_below: u64,
-    purge_leases: bool,
-    went_back: u64,
+    leases_revoked: bool,
+    last_rewind_position: u64,
     next_dead_letter: u64,
     served: Option<ConsumerId>,
     attached: u64,
@@ -27,41 +28,41 @@ pub(crate) fn encode(subscription: &Subscription) -> Vec<u8> {
     encode_row(&SubscriptionRow {
         name: subscription.name.clone(),
         config: subscription.config.clone(),
-        ledger: without_places(subscription.ledger),
+        counters: without_derived_counts(subscription.counters),
         backlog_bytes: subscription.backlog_bytes,
         next_position: subscription.next_position,
-        doomed: subscription.doomed,
+        deleting: subscription.deleting,
         purge_below: subscription.purge_below,
-        purge_leases: subscription.purge_leases,
-        went_back: subscription.went_back,
-        next_dead_letter: subscription.dead.next_number,
-        served: subscription.served,
-        attached: subscription.attached,
+        leases_revoked: subscription.leases_revoked,
+        last_rewind_position: subscription.last_rewind_position,
+        next_dead_letter: subscription.dead_letters.next_number,
+        served: subscription.last_served,
+        attached: subscription.attach_count,
     })
 }
 
-/// What is counted from the messages themselves is not stored.
-fn without_places(ledger: Ledger) -> Ledger {
-    Ledger { ready: 0, leased: 0, delayed: 0, dead: 0, ..ledger }
+/// Zeroes the counters that are derived from the messages on load, and so are not stored.
+fn without_derived_counts(counters: MessageCounters) -> MessageCounters {
+    MessageCounters { ready: 0, leased: 0, delayed: 0, dead: 0, ..counters }
 }
 
 pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, DecodeError> {
     let row: SubscriptionRow = decode_row(bytes)?;
-    let Ledger { routed, redelivered, .. } = row.ledger;
-    let backlog = [row.next_position, row.went_back, row.backlog_bytes, row.next_dead_letter];
-    counted(&backlog)?;
-    counted(&[row.attached, routed, redelivered])?;
+    let MessageCounters { routed, redelivered, .. } = row.counters;
+    let backlog = [row.next_position, row.last_rewind_position, row.backlog_bytes, row.next_dead_letter];
+    check_counters(&backlog)?;
+    check_counters(&[row.attached, routed, redelivered])?;
     Ok(Subscription {
-        ledger: without_places(row.ledger),
+        counters: without_derived_counts(row.counters),
         backlog_bytes: row.backlog_bytes,
         next_position: row.next_position,
-        doomed: row.doomed,
+        deleting: row.deleting,
         purge_below: row.purge_below,
-        purge_leases: row.purge_leases,
-        went_back: row.went_back,
-        dead: DeadLetters::with_next_number(row.next_dead_letter),
-        served: row.served,
-        attached: row.attached,
+        leases_revoked: row.leases_revoked,
+        last_rewind_position: row.last_rewind_position,
+        dead_letters: DeadLetters::with_next_number(row.next_dead_letter),
+        last_served: row.served,
+        attach_count: row.attached,
         ..Subscription::new(id, row.name, row.config)
     })
 }
@@ -77,12 +78,12 @@ mod tests {
         let name = SubscriptionName::parse("billing").unwrap();
         let config = SubscriptionConfig { kind: SubscriptionKind::Failover, ..SubscriptionConfig::default() };
         let mut subscription = Subscription::new(SubscriptionId::new(4), name, config);
-        (subscription.attached, subscription.backlog_bytes) = (1 << 40, 1 << 50);
-        subscription.ledger = Ledger { routed: 10, acked: 10, ..Ledger::default() };
-        (subscription.next_position, subscription.doomed, subscription.purge_below) = (10, true, 5);
-        (subscription.purge_leases, subscription.went_back) = (true, 300);
-        subscription.dead.next_number = 17;
-        subscription.served = Some(ConsumerId { session: SessionId::new(1), number: 2 });
+        (subscription.attach_count, subscription.backlog_bytes) = (1 << 40, 1 << 50);
+        subscription.counters = MessageCounters { routed: 10, acked: 10, ..MessageCounters::default() };
+        (subscription.next_position, subscription.deleting, subscription.purge_below) = (10, true, 5);
+        (subscription.leases_revoked, subscription.last_rewind_position) = (true, 300);
+        subscription.dead_letters.next_number = 17;
+        subscription.last_served = Some(ConsumerId { session: SessionId::new(1), number: 2 });
         assert_eq!(decode(subscription.id, &encode(&subscription)), Ok(subscription));
     }
 }

@@ -1,8 +1,8 @@
 //! One row per topic. Its blocks and bindings have rows of their own.
 
-use crate::codec::{DecodeError, counted, decode_row, encode_row};
+use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::TopicConfig;
-use crate::shard::{MessageIds, Sweep, Topic};
+use crate::shard::{MessageIds, SweepCursor, Topic};
 use quorate_types::{TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +13,8 @@ pub(crate) struct TopicRow {
     next_offset: u64,
     appended: u64,
     unrouted: u64,
-    sweep: Option<Sweep>,
-    /// Number of the next message id, and of the first that counts.
+    sweep: Option<SweepCursor>,
+    /// The number of the next message id, and the lowest number that is still valid.
     message_ids: (u64, u64),
 }
 
@@ -23,7 +23,7 @@ pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
         name: topic.name.clone(),
         config: topic.config.clone(),
         next_offset: topic.next_offset,
-        appended: topic.appended,
+        appended: topic.appended_bytes,
         unrouted: topic.unrouted,
         sweep: topic.sweep,
         message_ids: topic.message_ids.numbers(),
@@ -33,13 +33,13 @@ pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
 pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
     let row: TopicRow = decode_row(bytes)?;
     let (next_id, first_id) = row.message_ids;
-    counted(&[row.next_offset, row.appended, row.unrouted, next_id, first_id])?;
+    check_counters(&[row.next_offset, row.appended, row.unrouted, next_id, first_id])?;
     Ok(Topic {
         next_offset: row.next_offset,
-        appended: row.appended,
+        appended_bytes: row.appended,
         unrouted: row.unrouted,
         sweep: row.sweep,
-        message_ids: MessageIds::numbered(row.message_ids),
+        message_ids: MessageIds::with_numbers(row.message_ids),
         ..Topic::new(id, row.name, row.config)
     })
 }
@@ -57,9 +57,9 @@ mod tests {
             ..TopicConfig::default()
         };
         let mut topic = Topic::new(TopicId::new(4), TopicName::parse("orders").unwrap(), config);
-        (topic.next_offset, topic.appended, topic.unrouted) = (1 << 40, 2, 3);
-        topic.message_ids = MessageIds::numbered((1 << 41, 9));
-        for sweep in [None, Some(Sweep { subscription: SubscriptionId::new(2), position: 77 })] {
+        (topic.next_offset, topic.appended_bytes, topic.unrouted) = (1 << 40, 2, 3);
+        topic.message_ids = MessageIds::with_numbers((1 << 41, 9));
+        for sweep in [None, Some(SweepCursor { subscription: SubscriptionId::new(2), position: 77 })] {
             topic.sweep = sweep;
             assert_eq!(decode(topic.id, &encode(&topic)), Ok(topic.clone()));
         }

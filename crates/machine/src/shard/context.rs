@@ -1,57 +1,65 @@
-//! What an operation may touch beside the state itself, while one entry is applied.
+//! The context of applying one log entry: its time, its outputs and its work limits.
+//!
+//! Two limits keep an entry from stalling the state machine. The *budget* counts *transitions*, each a visit to one
+//! run, lease or block; work that exceeds it continues in a later entry. *Steps* measure the cost of operations that
+//! cannot be split, such as routing a publish.
 
-use crate::applied::{Deliver, Effect, LeaseRun};
-use crate::changes::Changes;
-use crate::ended::Ended;
+use super::STEPS_PER_LEASE;
+use crate::message::finished::FinishedRun;
+use crate::op::applied::{Deliver, Effect, LeaseRun};
 use crate::rows::RowKey;
+use crate::rows::dirty::DirtyRows;
 use quorate_types::{ConsumerId, Limits, LogId, Millis, NodeId, SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The smallest step of anything visits a queue, a run and a block: with less, work would never end.
+/// The smallest unit of progress visits a queue, a run and a block. With a lower budget, some work would never finish.
 const TRANSITIONS_MIN: u32 = 3;
 
-/// Lives for one entry.
+/// Everything except the state itself that operations read or change while one log entry is applied.
 pub(crate) struct Context<'a> {
-    /// The entry.
+    /// The entry that is being applied.
     pub(crate) id: LogId,
     /// Log time.
     pub(crate) now: Millis,
     pub(crate) limits: &'a Limits,
     /// Rows that changed.
-    pub(crate) dirty: &'a mut Changes,
+    pub(crate) dirty: &'a mut DirtyRows,
     pub(crate) effects: Vec<Effect>,
-    /// The replies so far, one behind the other: encoded once, for who asks again and for the chain.
+    /// The encoded replies so far, concatenated. They are encoded once for both the reply cache and the hash chain.
     pub(crate) replies: Vec<u8>,
-    /// What left subscriptions for good, joined where it follows and ended alike.
-    pub(crate) ended: Vec<Ended>,
-    /// Subscriptions that changed: at the end of the entry they grant what is ready.
-    pub(crate) subscriptions: BTreeSet<SubscriptionId>,
-    /// Topics that changed: at the end of the entry retention looks at them.
-    pub(crate) topics: BTreeSet<TopicId>,
-    /// Blocks that may have come to rest, or rest no more: topic, first offset, entry.
-    pub(crate) rested: BTreeSet<(TopicId, u64, u64)>,
-    /// Older entries in which one block more lies.
-    pub(crate) shared: BTreeSet<u64>,
-    /// Of the entry's whole block.
+    /// Messages that left subscriptions permanently. Consecutive messages with the same outcome are joined.
+    pub(crate) finished: Vec<FinishedRun>,
+    /// Subscriptions that changed. At the end of the entry they grant their ready messages.
+    pub(crate) changed_subscriptions: BTreeSet<SubscriptionId>,
+    /// Topics that changed. At the end of the entry retention is applied to them.
+    pub(crate) changed_topics: BTreeSet<TopicId>,
+    /// Topic, first offset and log index of blocks whose entry in the compaction index may need an update.
+    pub(crate) compaction_updates: BTreeSet<(TopicId, u64, u64)>,
+    /// Indexes of older log entries that gained a block.
+    pub(crate) entries_with_new_blocks: BTreeSet<u64>,
+    /// Size of all payloads in this entry.
     pub(crate) block_bytes: u32,
-    /// Entries that lost a block of a topic, once for each.
-    pub(crate) freed: Vec<u64>,
-    /// Transitions that this entry may still make (DESIGN §6.8).
+    /// Indexes of log entries that lost a block, once for each block.
+    pub(crate) entries_with_removed_blocks: Vec<u64>,
+    /// Transitions that this entry may still make.
     budget: u32,
-    /// Dead letters that it may still make of what is too much in subscriptions that made room before: others are dropped.
-    letters: u32,
-    /// Runs that it may still look at for marks: what is behind them is marked too early.
-    looks: u32,
+    /// How many more times this entry may write to a dead-letter topic for a subscription that overflows again in the
+    /// same entry.
+    overflow_budget: u32,
+    /// Blocks that this entry may still evict from full backlogs: as much work as one operation may cause.
+    eviction_budget: u32,
+    /// Runs that this entry may still visit to compute marks. Topics that are not found in time get an earlier offset.
+    mark_budget: u32,
     /// Steps of work that the operations of this entry have taken ([`Limits::steps_max`]).
     steps: u64,
-    /// The same before the present operation.
+    /// The value of `steps` when the current operation began.
     steps_before: u64,
-    /// Runs granted by this entry, per consumer in the order of the grants.
+    /// Runs granted by this entry to each consumer, in the order of the grants.
     deliveries: BTreeMap<ConsumerId, (NodeId, Vec<LeaseRun>)>,
 }
 
 impl<'a> Context<'a> {
-    pub(crate) fn new(id: LogId, now: Millis, limits: &'a Limits, dirty: &'a mut Changes) -> Self {
+    pub(crate) fn new(id: LogId, now: Millis, limits: &'a Limits, dirty: &'a mut DirtyRows) -> Self {
         let budget = limits.transitions_max.max(TRANSITIONS_MIN);
         Self {
             id,
@@ -60,16 +68,19 @@ impl<'a> Context<'a> {
             dirty,
             effects: Vec::new(),
             replies: Vec::new(),
-            ended: Vec::new(),
-            subscriptions: BTreeSet::new(),
-            topics: BTreeSet::new(),
-            rested: BTreeSet::new(),
-            shared: BTreeSet::new(),
+            finished: Vec::new(),
+            changed_subscriptions: BTreeSet::new(),
+            changed_topics: BTreeSet::new(),
+            compaction_updates: BTreeSet::new(),
+            entries_with_new_blocks: BTreeSet::new(),
             block_bytes: 0,
-            freed: Vec::new(),
+            entries_with_removed_blocks: Vec::new(),
             budget,
-            letters: budget,
-            looks: budget,
+            overflow_budget: budget,
+            eviction_budget: u32::try_from(u64::from(limits.steps_max) / STEPS_PER_LEASE)
+                .unwrap_or(u32::MAX)
+                .max(1),
+            mark_budget: budget,
             steps: 0,
             steps_before: 0,
             deliveries: BTreeMap::new(),
@@ -82,45 +93,50 @@ impl<'a> Context<'a> {
 
     pub(crate) fn touch_subscription(&mut self, id: SubscriptionId) {
         self.dirty.insert(RowKey::Subscription(id));
-        self.subscriptions.insert(id);
+        self.changed_subscriptions.insert(id);
     }
 
     pub(crate) fn touch_topic(&mut self, id: TopicId) {
         self.dirty.insert(RowKey::Topic(id));
-        self.topics.insert(id);
+        self.changed_topics.insert(id);
     }
 
-    /// What is left of the transitions of this entry.
+    /// The number of transitions that this entry may still make.
     pub(crate) fn budget(&self) -> u32 {
         self.budget
     }
 
-    /// Makes one transition, if the entry may make one more.
+    /// Uses one transition. Returns `false` if the budget is exhausted.
     pub(crate) fn spend(&mut self) -> bool {
-        spend_of(&mut self.budget)
+        try_decrement(&mut self.budget)
     }
 
-    /// Dead-letters one message more of a subscription that is full again, if the entry may.
-    pub(crate) fn spend_letter(&mut self) -> bool {
-        spend_of(&mut self.letters)
+    /// Uses one unit of the overflow dead-letter budget. Returns `false` if it is exhausted.
+    pub(crate) fn spend_overflow(&mut self) -> bool {
+        try_decrement(&mut self.overflow_budget)
     }
 
-    /// Looks at one run more for a mark, if the entry may.
-    pub(crate) fn spend_look(&mut self) -> bool {
-        spend_of(&mut self.looks)
+    /// Uses one unit of the eviction budget. Returns `false` if it is exhausted.
+    pub(crate) fn spend_eviction(&mut self) -> bool {
+        try_decrement(&mut self.eviction_budget)
     }
 
-    pub(crate) fn spend_some(&mut self, transitions: u32) {
+    /// Uses one unit of the budget for computing marks. Returns `false` if it is exhausted.
+    pub(crate) fn spend_mark_visit(&mut self) -> bool {
+        try_decrement(&mut self.mark_budget)
+    }
+
+    pub(crate) fn spend_many(&mut self, transitions: u32) {
         self.budget = self.budget.saturating_sub(transitions);
     }
 
-    /// Whether the operations so far have taken all steps of the entry. If not, another one begins.
+    /// Starts counting steps for a new operation. Returns `false` if earlier operations have used up the entry's steps.
     pub(crate) fn begin_operation(&mut self) -> bool {
         self.steps_before = self.steps;
         self.steps < u64::from(self.limits.steps_max)
     }
 
-    /// Steps that the present operation may still take.
+    /// Steps that the current operation may still take.
     pub(crate) fn steps_left(&self) -> u64 {
         u64::from(self.limits.steps_max).saturating_sub(self.steps - self.steps_before)
     }
@@ -129,7 +145,8 @@ impl<'a> Context<'a> {
         self.steps = self.steps.saturating_add(steps);
     }
 
-    /// Runs `work` with the steps that the present operation may still take, and counts the steps that `work` subtracts.
+    /// Runs `work` with the steps that the current operation may still take, and counts the steps that `work`
+    /// subtracts.
     pub(crate) fn with_steps_left<T>(&mut self, work: impl FnOnce(&mut u64) -> T) -> T {
         let mut steps_left = self.steps_left();
         let result = work(&mut steps_left);
@@ -137,43 +154,43 @@ impl<'a> Context<'a> {
         result
     }
 
-    /// Notes what left a subscription for good; what goes on where the last one ended becomes one with it.
-    pub(crate) fn ended(&mut self, ended: Ended) {
-        if self.ended.last_mut().is_none_or(|last| !last.join(&ended)) {
-            self.ended.push(ended);
+    /// Records messages that left a subscription permanently. Extends the previous record if they continue it.
+    pub(crate) fn record_finished(&mut self, run: FinishedRun) {
+        if self.finished.last_mut().is_none_or(|last| !last.try_merge(&run)) {
+            self.finished.push(run);
         }
     }
 
-    /// Notes a grant; one that goes on where the last one ended becomes one with it.
+    /// Records a grant. Extends the consumer's previous grant if this one continues it.
     pub(crate) fn deliver(&mut self, node: NodeId, consumer: ConsumerId, run: LeaseRun) {
         let runs = &mut self.deliveries.entry(consumer).or_insert_with(|| (node, Vec::new())).1;
         match runs.last_mut() {
-            Some(last) if last.goes_on_with(&run) => last.count += run.count,
+            Some(last) if last.is_continued_by(&run) => last.count += run.count,
             _ => runs.push(run),
         }
     }
 
-    /// A consumer that is gone gets nothing of what this entry granted it.
-    pub(crate) fn forget(&mut self, consumer: ConsumerId) {
+    /// Cancels the deliveries of this entry to a consumer that has been detached.
+    pub(crate) fn cancel_deliveries(&mut self, consumer: ConsumerId) {
         self.deliveries.remove(&consumer);
     }
 
-    /// The effects of the entry: deliveries first, then the rest in its order.
+    /// The effects of the entry: deliveries first, then the others in the order in which they occurred.
     pub(crate) fn into_effects(self) -> Vec<Effect> {
         let deliver = |(consumer, (node, runs))| Effect::Deliver(Deliver { node, consumer, runs });
         self.deliveries.into_iter().map(deliver).chain(self.effects).collect()
     }
 }
 
-/// Takes one of an allowance, if there is one left.
-fn spend_of(left: &mut u32) -> bool {
-    let may = *left > 0;
-    *left = left.saturating_sub(1);
-    may
+/// Decrements a budget. Returns `false` if it was already zero.
+fn try_decrement(remaining: &mut u32) -> bool {
+    let is_available = *remaining > 0;
+    *remaining = remaining.saturating_sub(1);
+    is_available
 }
 
 impl LeaseRun {
-    fn goes_on_with(&self, next: &Self) -> bool {
+    fn is_continued_by(&self, next: &Self) -> bool {
         self.topic == next.topic
             && self.attempt == next.attempt
             && self.position + self.count == next.position

@@ -1,259 +1,249 @@
-//! Topics, subscriptions and consumers of one group.
+//! The state of one shard: its topics, subscriptions and consumers.
+//!
+//! A topic numbers its messages by *offset* and records in *blocks* which log entries hold their payloads. A
+//! subscription numbers the messages routed to it by *position* and tracks them in *runs* of consecutive messages. To
+//! *grant* messages is to lease them to a consumer.
+//!
+//! Each log entry has a limited work budget (see [`Context`]). Larger jobs, such as deleting a topic, start in one
+//! entry and continue in later *ticks*, which the leader proposes when a timer task is due.
+//!
+//! A field described as *derived* is not stored in a row. It is rebuilt from other state when the shard is loaded.
 
-mod admission;
-mod backlog;
-mod bindings;
-mod catch_up;
 mod check;
 mod closing;
 mod compaction;
-mod conclude;
-mod consumer;
 mod context;
-mod dead;
-mod dead_letters;
-mod delayed;
-mod due;
-mod expiry;
-mod figures;
-mod gather;
-mod grant;
-mod grant_by_key;
-mod keys;
-mod let_go;
+mod delivery;
+mod detach_all;
 mod load;
-mod mark;
-mod message_ids;
-mod names;
-mod newest;
-mod onward;
-mod origin;
-mod peek;
-mod place;
-mod returns;
+mod placement;
+mod query;
 mod routing;
-mod sparse;
-mod stale;
-mod stretches;
-mod subject_index;
 mod subscription;
-mod times;
+mod timers;
 mod topic;
-mod trace;
-mod turns;
-mod view;
 
-pub(crate) use admission::Coming;
-pub(crate) use backlog::{Limited, share};
-pub(crate) use catch_up::CatchUp;
-pub use catch_up::Scan;
+use crate::op_error::OpError;
 pub use check::Violation;
 pub(crate) use closing::Closing;
-use compaction::Compaction;
-pub use compaction::LooseBlock;
-pub(crate) use conclude::Gone;
-pub(crate) use consumer::{Consumer, Holding};
+pub use compaction::CompactableBlock;
+use compaction::CompactionIndex;
+pub(crate) use compaction::key_index::{ClaimedKeys, KeyIndex, LatestEntry};
+pub use compaction::merge_blocks::SmallBlocks;
+pub use compaction::sparse::SparseSearch;
 pub(crate) use context::Context;
-pub use dead::DeadLettersView;
-pub(crate) use dead::{DeadLetters, DeadRun};
-pub(crate) use delayed::Delayed;
-pub use figures::{ShardFigures, SubscriptionFigures, TopicFigures};
-pub use gather::ScatteredBlocks;
-pub(crate) use mark::Mark;
-pub(crate) use message_ids::{MessageIds, Remembered};
-pub(crate) use newest::{ClaimedKeys, Newest, NewestOf};
-#[cfg(test)]
-pub(crate) use origin::Origin;
-pub use peek::{Peek, PeekStates, Peeked, PeekedState};
-pub(crate) use returns::{Ending, ready};
-pub(crate) use routing::{Reached, Route, Routing, STEPS_PER_LEASE, STEPS_PER_ROUTE};
-pub use sparse::SparseSearch;
-pub(crate) use stretches::{NumberedRuns, Stretch, union, without};
-pub(crate) use subscription::{Lease, Ready, Subscription, Taken};
-pub(crate) use times::Times;
-pub(crate) use topic::{Binding, Block, Sweep, Topic};
-pub use trace::TraceRoute;
-pub use view::{
-    BindingView, BlockSlice, CatchUpView, ConsumerView, MarkView, SubscriptionView, TopicBindingView,
+pub(crate) use delivery::consumer::{Consumer, Holding};
+pub(crate) use delivery::requeue::{LeaseEndReason, to_ready_run};
+pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
+pub use query::stats::{ShardStats, SubscriptionStats, TopicStats};
+pub use query::trace::TraceRoute;
+pub use query::view::{
+    BackfillView, BindingView, BlockSlice, ConsumerView, MarkView, SubscriptionView, TopicBindingView,
     TopicView,
 };
+pub(crate) use routing::admission::BacklogProjection;
+#[cfg(test)]
+pub(crate) use routing::backfill::Backfill;
+pub use routing::backfill::Scan;
+pub(crate) use routing::range_set::{MessageRange, NumberedRuns, difference, union};
+pub(crate) use routing::{Route, Routing, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting};
+pub(crate) use subscription::backlog::{BacklogLimitCounts, byte_share};
+pub use subscription::dead_letter_store::DeadLettersView;
+pub(crate) use subscription::dead_letter_store::{DeadLetters, DeadRun};
+pub(crate) use subscription::delayed::DelayedRun;
+pub(crate) use subscription::finish::RemovedRun;
+pub(crate) use subscription::mark::Mark;
+pub(crate) use subscription::{Lease, LeasePart, ReadyRun, Subscription};
+pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
+#[cfg(test)]
+pub(crate) use topic::origin::Origin;
+pub(crate) use topic::timestamps::Timestamps;
+pub(crate) use topic::{Binding, Block, SweepCursor, Topic};
 
-use crate::agenda::Agenda;
-use crate::applied::Effect;
-use crate::backup::Restoring;
-use due::Due;
-use names::TopicNames;
-use quorate_types::{
-    ConsumerId, Reason, Refusal, SessionId, ShardPlace, SubscriptionId, SubscriptionName, TopicId,
-};
+use crate::backup::RestoreProgress;
+use crate::op::applied::Effect;
+use crate::timer_queue::TimerQueue;
+use quorate_types::{ConsumerId, SessionId, ShardPlace, SubscriptionId, SubscriptionName, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use timers::TimerTask;
+use topic::names::TopicNames;
 
 /// The state of a shard of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shard {
-    /// Deleted ones too, until the last of them is swept.
+    /// All topics, including deleted ones that are still being cleaned up.
     pub(crate) topics: BTreeMap<TopicId, Topic>,
     pub(crate) topic_names: TopicNames,
-    pub(crate) last_topic: u64,
-    /// Deleted ones too, until they are emptied.
+    pub(crate) last_topic_id: u64,
+    /// All subscriptions, including deleted ones that are still being emptied.
     pub(crate) subscriptions: BTreeMap<SubscriptionId, Subscription>,
     pub(crate) subscription_names: BTreeMap<SubscriptionName, SubscriptionId>,
-    pub(crate) last_subscription: u64,
+    pub(crate) last_subscription_id: u64,
     pub(crate) last_binding: u64,
     /// First position of a new subscription. It is higher than all positions of deleted subscriptions, so that a late ack for
     /// one of those cannot match a message of a new subscription with the same name.
     pub(crate) first_position: u64,
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
     pub(crate) closing: Closing,
-    /// Which one of its namespace's shards it is.
+    /// This shard's number and the number of shards in its namespace.
     pub(crate) place: ShardPlace,
-    /// The restore that made it, or is making it.
-    pub(crate) restoring: Option<Restoring>,
-    /// Entry → how many blocks of topics lie in it. Derived.
-    pub(crate) entries: BTreeMap<u64, u32>,
+    /// The restore that created this shard or is still filling it.
+    pub(crate) restoring: Option<RestoreProgress>,
+    /// Number of topic blocks in each log entry, by log index. Derived.
+    pub(crate) blocks_per_entry: BTreeMap<u64, u32>,
     /// Topics that keep the newest message of each key. Derived.
-    compacted: BTreeSet<TopicId>,
-    /// What of them is worth writing anew. Derived.
-    compaction: Compaction,
-    /// Deleted topics that are not swept yet. Derived.
-    doomed: BTreeSet<TopicId>,
-    /// Sessions that ended, whose consumers still hold leases. Derived.
-    leaving: BTreeSet<SessionId>,
-    /// Subscriptions that catch up with topics by subjects, for the leader. Derived.
-    scans: BTreeSet<(TopicId, SubscriptionId)>,
-    /// Derived.
-    pub(crate) limited: Limited,
-    /// Derived.
-    agenda: Agenda<Due>,
+    compacted_topics: BTreeSet<TopicId>,
+    /// Log entries that are worth compacting. Derived.
+    compaction: CompactionIndex,
+    /// Deleted topics that are still being cleaned up. Derived.
+    deleting_topics: BTreeSet<TopicId>,
+    /// Ended sessions whose consumers still hold leases. Derived.
+    ending_sessions: BTreeSet<SessionId>,
+    /// Backfills that wait for the leader to scan message payloads. Derived.
+    pending_scans: BTreeSet<(TopicId, SubscriptionId)>,
+    /// Number of subscriptions with each kind of backlog limit. Derived.
+    pub(crate) backlog_limits: BacklogLimitCounts,
+    /// Timer tasks, ordered by when they are due. Derived.
+    timers: TimerQueue<TimerTask>,
 }
 
 impl Shard {
-    pub(crate) fn topic_id(&self, name: &str) -> Result<TopicId, Refusal> {
-        self.topic_names.get(name).ok_or_else(|| self.no_topic(name))
+    pub(crate) fn topic_id(&self, name: &str) -> Result<TopicId, OpError> {
+        self.topic_names.get(name).ok_or_else(|| self.topic_not_found(name))
     }
 
-    pub(crate) fn subscription_id(&self, name: &SubscriptionName) -> Result<SubscriptionId, Refusal> {
-        self.subscription_names.get(name).copied().ok_or_else(|| {
-            let text = format!("there is no subscription {name}: create it first");
-            Refusal::new(Reason::SubscriptionNotFound, text)
-        })
+    pub(crate) fn subscription_id(&self, name: &SubscriptionName) -> Result<SubscriptionId, OpError> {
+        self.subscription_names.get(name).copied().ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))
     }
 
-    pub(crate) fn is_doomed(&self, topic: TopicId) -> bool {
-        self.doomed.contains(&topic)
+    pub(crate) fn is_deleting(&self, topic: TopicId) -> bool {
+        self.deleting_topics.contains(&topic)
     }
 
-    /// A topic was deleted: it is swept out of the subscriptions, now and by ticks.
-    pub(crate) fn doom_topic(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+    /// Starts removing a deleted topic's messages from all subscriptions. Ticks finish the work that exceeds the
+    /// entry's budget.
+    pub(crate) fn start_topic_deletion(&mut self, id: TopicId, ctx: &mut Context<'_>) {
         if let Some(topic) = self.topics.get_mut(&id) {
-            topic.sweep = Some(Sweep::BEGIN);
-            topic.message_ids.void();
-            let catching_up: Vec<SubscriptionId> = topic.catching_up.keys().copied().collect();
-            self.doomed.insert(id);
+            topic.sweep = Some(SweepCursor::BEGIN);
+            topic.message_ids.invalidate_all();
+            let backfilling: Vec<SubscriptionId> = topic.backfills.keys().copied().collect();
+            self.deleting_topics.insert(id);
             ctx.touch_topic(id);
-            catching_up.into_iter().for_each(|subscription| self.end_catching_up((id, subscription), ctx));
-            self.work(Due::Sweep(id), ctx);
-            self.work(Due::MessageIds(id), ctx);
-            self.work(Due::Keys(id), ctx);
+            backfilling.into_iter().for_each(|subscription| self.end_backfill((id, subscription), ctx));
+            self.run_task(TimerTask::Sweep(id), ctx);
+            self.run_task(TimerTask::ExpireMessageIds(id), ctx);
+            self.run_task(TimerTask::ExpireKeys(id), ctx);
         }
     }
 
-    /// A subscription has something to drop: it is done now and by ticks.
-    pub(crate) fn begin_emptying(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    /// Starts dropping the messages of a purged or deleted subscription. Ticks finish the work that exceeds the entry's
+    /// budget.
+    pub(crate) fn start_purge(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
         ctx.touch_subscription(id);
-        self.work(Due::Empty(id), ctx);
+        self.run_task(TimerTask::Purge(id), ctx);
     }
 
-    /// A session ended: its consumers are closed at once, their leases return now and by ticks.
-    pub(crate) fn leave(&mut self, session: SessionId, why: &Refusal, ctx: &mut Context<'_>) {
+    /// Closes the consumers of an ended session and starts requeuing their leases. Ticks finish the work that exceeds
+    /// the entry's budget.
+    pub(crate) fn close_session_consumers(
+        &mut self,
+        session: SessionId,
+        refusal: &OpError,
+        ctx: &mut Context<'_>,
+    ) {
         for (id, consumer) in self.consumers.range(ConsumerId { session, number: 0 }..) {
             if id.session != session {
                 break;
             }
             if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
-                subscription.part(consumer);
-                // The next one may be granted what is ready.
-                ctx.subscriptions.insert(subscription.id);
+                subscription.remove_consumer(consumer);
+                // Another consumer may now be granted the ready messages.
+                ctx.changed_subscriptions.insert(subscription.id);
             }
-            ctx.forget(*id);
-            let close = Effect::CloseConsumer { node: consumer.node, consumer: *id, refusal: why.clone() };
+            ctx.cancel_deliveries(*id);
+            let close =
+                Effect::CloseConsumer { node: consumer.node, consumer: *id, refusal: refusal.clone() };
             ctx.effects.push(close);
-            self.leaving.insert(session);
+            self.ending_sessions.insert(session);
         }
-        self.work(Due::Leave(session), ctx);
-        self.schedule(Due::Leave(session));
+        self.run_task(TimerTask::RequeueSessionLeases(session), ctx);
+        self.schedule(TimerTask::RequeueSessionLeases(session));
     }
 
-    /// Consumers of ended sessions whose leases have not all returned go with their subscription: they were
-    /// closed already, and a row of theirs must not outlive its subscription's.
-    pub(crate) fn forget_leaving(&mut self, subscription: SubscriptionId, ctx: &mut Context<'_>) {
-        for session in self.leaving.clone() {
+    /// Removes the consumers of ended sessions from a subscription that is being deleted. They are already closed, and
+    /// their rows must not outlive the subscription's row.
+    pub(crate) fn remove_closed_consumers(&mut self, subscription: SubscriptionId, ctx: &mut Context<'_>) {
+        for session in self.ending_sessions.clone() {
             let range = ConsumerId { session, number: 0 }..=ConsumerId { session, number: u64::MAX };
             let leaving = self.consumers.range(range);
-            let gone = leaving.filter(|(_, c)| c.subscription == subscription).map(|(id, _)| *id);
-            for id in gone.collect::<Vec<_>>() {
+            let closed = leaving.filter(|(_, c)| c.subscription == subscription).map(|(id, _)| *id);
+            for id in closed.collect::<Vec<_>>() {
                 if let Some(consumer) = self.consumers.remove(&id) {
-                    ctx.touch(consumer.row());
+                    ctx.touch(consumer.row_key());
                 }
             }
-            self.leave_when_empty(session);
+            self.forget_session_if_empty(session);
         }
     }
 
-    /// A session leaves for as long as it has consumers: that is what a snapshot says of it.
-    pub(crate) fn leave_when_empty(&mut self, session: SessionId) {
+    /// Removes a session from `ending_sessions` once it has no consumers. A replica that loads a snapshot derives that
+    /// set from the consumers, and all replicas must agree.
+    pub(crate) fn forget_session_if_empty(&mut self, session: SessionId) {
         let range = ConsumerId { session, number: 0 }..=ConsumerId { session, number: u64::MAX };
-        if self.consumers.range(range).next().is_none() && self.leaving.remove(&session) {
-            self.schedule(Due::Leave(session));
+        if self.consumers.range(range).next().is_none() && self.ending_sessions.remove(&session) {
+            self.schedule(TimerTask::RequeueSessionLeases(session));
         }
     }
 
-    /// What every entry ends with: what is too old or too much goes; grants, retention, entries that nobody needs any more.
-    pub(crate) fn finish(&mut self, block: bool, ctx: &mut Context<'_>) {
+    /// Runs at the end of every log entry: expires messages, enforces backlog limits, grants leases, applies retention
+    /// and releases log entries that are no longer needed.
+    pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context<'_>) {
         // The dead letters of this phase must not depend on the steps that the last operation has left.
         ctx.begin_operation();
         let mut changed = BTreeSet::new();
-        // What expires or gives way may go to a topic from which others get it.
-        while let Some(id) = ctx.subscriptions.pop_first() {
-            self.take_back_overtaken(id, ctx);
-            self.expire(id, ctx);
+        // A message that expires or is evicted may be dead-lettered to a topic, which adds that topic's subscriptions
+        // to the set.
+        while let Some(id) = ctx.changed_subscriptions.pop_first() {
+            self.revoke_out_of_order_leases(id, ctx);
+            self.expire_messages(id, ctx);
             let again = !changed.insert(id);
-            self.make_room(id, again, ctx);
+            self.enforce_backlog_limit(id, again, ctx);
         }
         for id in changed {
             self.grant(id, ctx);
-            debug_assert!(self.subscriptions.get(&id).is_none_or(|s| s.ledger.is_conserved()));
+            debug_assert!(self.subscriptions.get(&id).is_none_or(|s| s.counters.is_conserved()));
             self.schedule_subscription(id);
         }
-        for id in std::mem::take(&mut ctx.topics) {
+        for id in std::mem::take(&mut ctx.changed_topics) {
             self.prune(id, ctx);
             self.schedule_topic(id);
         }
-        let mut entries = std::mem::take(&mut ctx.shared);
-        entries.extend(&ctx.freed);
-        self.drop_blocks(block, ctx);
-        self.note_rest(entries, ctx);
+        let mut entries = std::mem::take(&mut ctx.entries_with_new_blocks);
+        entries.extend(&ctx.entries_with_removed_blocks);
+        self.release_unused_entries(has_block, ctx);
+        self.update_compaction_index(entries, ctx);
     }
 
-    /// Only now: an operation may have added to an entry what another one took away from it.
-    fn drop_blocks(&mut self, block: bool, ctx: &mut Context<'_>) {
+    /// Emits [`Effect::DropBlock`] for log entries that no topic refers to. This must wait until the end of the entry,
+    /// because one operation may remove the last reference and another may add a new one.
+    fn release_unused_entries(&mut self, has_block: bool, ctx: &mut Context<'_>) {
         let mut dropped = BTreeSet::new();
-        if block && !self.entries.contains_key(&ctx.id.index) {
+        if has_block && !self.blocks_per_entry.contains_key(&ctx.id.index) {
             dropped.insert(ctx.id.index);
         }
-        for index in std::mem::take(&mut ctx.freed) {
-            let Some(blocks) = self.entries.get_mut(&index) else { continue };
+        for index in std::mem::take(&mut ctx.entries_with_removed_blocks) {
+            let Some(blocks) = self.blocks_per_entry.get_mut(&index) else { continue };
             *blocks -= 1;
             if *blocks == 0 {
-                self.entries.remove(&index);
+                self.blocks_per_entry.remove(&index);
                 dropped.insert(index);
             }
         }
         ctx.effects.extend(dropped.into_iter().map(|index| Effect::DropBlock { index }));
     }
 
-    /// Entries whose block is needed, in order.
+    /// Indexes of the log entries whose payloads are still needed, in ascending order.
     pub(crate) fn live_blocks(&self) -> Vec<u64> {
-        self.entries.keys().copied().collect()
+        self.blocks_per_entry.keys().copied().collect()
     }
 }

@@ -1,8 +1,8 @@
-//! Users and roles of a cluster.
+//! The cluster's users and roles, as stored in the system group.
 
 use super::System;
-use crate::access::{AccessChange, RoleRecord, UserRecord};
-use crate::applied::Reply;
+use super::users::{AccessChange, RoleRecord, UserRecord};
+use crate::op::applied::Reply;
 use crate::shard::Context;
 use quorate_types::{RoleName, UserName};
 use std::collections::BTreeMap;
@@ -12,26 +12,26 @@ use std::collections::BTreeMap;
 pub(crate) struct Access {
     pub(crate) users: BTreeMap<UserName, UserRecord>,
     pub(crate) roles: BTreeMap<RoleName, RoleRecord>,
-    pub(crate) user_rows: Rows<UserName>,
-    pub(crate) role_rows: Rows<RoleName>,
+    pub(crate) user_rows: RowNumbers<UserName>,
+    pub(crate) role_rows: RowNumbers<RoleName>,
 }
 
-/// Rows have numbers, things have names.
+/// Maps names to row numbers and back, because row keys are numeric.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Rows<N> {
+pub(crate) struct RowNumbers<N> {
     by_name: BTreeMap<N, u64>,
     by_number: BTreeMap<u64, N>,
 }
 
-impl<N> Default for Rows<N> {
+impl<N> Default for RowNumbers<N> {
     fn default() -> Self {
         Self { by_name: BTreeMap::new(), by_number: BTreeMap::new() }
     }
 }
 
-impl<N: Ord + Clone> Rows<N> {
-    /// The number of a name; if it has none, one more than the highest.
-    pub(crate) fn number(&mut self, name: &N) -> u64 {
+impl<N: Ord + Clone> RowNumbers<N> {
+    /// Returns the row number of a name. A new name is assigned the highest number plus one.
+    pub(crate) fn get_or_assign(&mut self, name: &N) -> u64 {
         if let Some(number) = self.by_name.get(name) {
             return *number;
         }
@@ -45,7 +45,7 @@ impl<N: Ord + Clone> Rows<N> {
         self.by_number.insert(number, name);
     }
 
-    /// Takes a name out, and gives its number.
+    /// Removes a name and returns its row number.
     pub(crate) fn remove(&mut self, name: &N) -> Option<u64> {
         let number = self.by_name.remove(name)?;
         self.by_number.remove(&number);
@@ -64,7 +64,7 @@ impl<N: Ord + Clone> Rows<N> {
 impl System {
     pub(crate) fn change_access(&mut self, change: &AccessChange, ctx: &mut Context<'_>) -> Reply {
         match change {
-            AccessChange::CreateUser { user, first } => self.create_user(user, *first, ctx),
+            AccessChange::CreateUser { user, only_if_first } => self.create_user(user, *only_if_first, ctx),
             AccessChange::ChangeUser { user, change } => self.change_user(user, change, ctx),
             AccessChange::DeleteUser { user } => self.delete_user(user, ctx),
             AccessChange::PutRole { role } => self.put_role(role, ctx),
@@ -72,19 +72,19 @@ impl System {
         }
     }
 
-    /// The users, by name.
+    /// All users, ordered by name.
     #[must_use]
     pub fn users(&self) -> Vec<UserRecord> {
         self.access.users.values().cloned().collect()
     }
 
-    /// The roles that were created, by name: `admin` is not among them.
+    /// All roles except the built-in `admin`, ordered by name.
     #[must_use]
     pub fn roles(&self) -> Vec<RoleRecord> {
         self.access.roles.values().cloned().collect()
     }
 
-    /// Whether there is any user.
+    /// Whether any user exists.
     #[must_use]
     pub fn has_users(&self) -> bool {
         !self.access.users.is_empty()

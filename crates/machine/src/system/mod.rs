@@ -1,63 +1,69 @@
-//! Group 0: nodes, namespaces, and where groups are placed.
+//! The state of the system group (Raft group 0): nodes, namespaces, users, quotas, and the *placement* of each shard's
+//! replicas on nodes.
 
 mod access;
-mod choice;
 mod moves;
+pub(crate) mod quota;
+mod replica_selection;
+pub(crate) mod users;
 
-pub(crate) use choice::REPLICAS;
 pub use moves::Move;
+pub(crate) use replica_selection::REPLICAS;
 
-use crate::applied::Effect;
 use crate::backup::RestoreToken;
+use crate::codec::encode_row;
 use crate::op::NodeRecord;
-use crate::quota::{Quota, QuotaOf};
+use crate::op::applied::Effect;
 use crate::rows::{self, LoadError, RowKey};
 use crate::shard::Context;
 use quorate_types::{GroupId, Incarnation, Millis, NamespaceId, NamespaceName, NodeId, Voter};
+use quota::{Quota, QuotaTarget};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use users::{RoleRecord, UserRecord};
 
 /// A namespace and its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceView {
-    /// Its id.
+    /// The namespace's ID.
     pub id: NamespaceId,
-    /// Its name.
+    /// The namespace's name.
     pub name: NamespaceName,
-    /// Its groups, by shard.
+    /// The Raft group of each shard, by shard number.
     pub groups: Vec<GroupId>,
-    /// Raised by each creation that finds it there: whoever deletes it must have seen the last one.
+    /// Incremented by each request to create the namespace while it exists. A delete must name the current revision.
     pub revision: u64,
 }
 
-/// Where a group's replicas are.
+/// The nodes that host a group's replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Which group.
+    /// The group's ID.
     pub group: GroupId,
-    /// Whose shard it is.
+    /// The namespace of which the group is a shard.
     pub namespace: NamespaceId,
-    /// With whom the group began (DESIGN §6.1). None any more once it has moved: whoever has nothing of it then waits for the log.
-    pub first_voters: Vec<Voter>,
+    /// The group's initial voters. Empty once the group has moved; a replica without data then waits to receive the
+    /// log.
+    pub initial_voters: Vec<Voter>,
     /// Nodes that should have a replica now.
     pub nodes: Vec<NodeId>,
 }
 
-/// Where a node is, and whether it stays.
+/// A node's zone, and whether the node is being removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodePlace {
-    /// Its zone: replicas of a group are in as many zones as there are. Empty: none, which is one of its own.
+    /// A group's replicas are spread over as many zones as possible. If empty, the node counts as a zone of its own.
     pub zone: String,
-    /// It is to be removed: everything that it has goes to others.
+    /// The node is being removed, and all its replicas are moved to other nodes.
     pub leaving: bool,
 }
 
-/// The slot of the node that is about to stop: one at a time.
+/// The drain slot, held by a node that is about to stop. Only one node can drain at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// Which node.
+    /// The draining node.
     pub node: NodeId,
-    /// The slot is free at this log time, whatever became of the node.
+    /// Log time at which the slot is released, whatever has happened to the node.
     pub until: Millis,
 }
 
@@ -70,148 +76,148 @@ pub struct System {
     pub(crate) placements: BTreeMap<GroupId, Placement>,
     /// Namespaces that are closed until their restore ends.
     pub(crate) restoring: BTreeMap<NamespaceId, RestoreToken>,
-    /// Of nodes that said where they are, or are to go.
+    /// Has an entry for each node that has reported a zone or is being removed.
     pub(crate) places: BTreeMap<NodeId, NodePlace>,
-    /// Where the groups are to be that move.
+    /// Target nodes of each group that is moving.
     pub(crate) moves: BTreeMap<GroupId, Vec<NodeId>>,
     pub(crate) removed: BTreeMap<NodeId, Incarnation>,
     pub(crate) drain: Option<Drain>,
     pub(crate) last_namespace: u64,
     pub(crate) last_group: u64,
-    /// Apart, because a shard has none.
+    /// Boxed, because the state machine of a shard has no users or roles.
     pub(crate) access: Box<access::Access>,
-    /// By number.
-    pub(crate) quotas: BTreeMap<u64, (QuotaOf, Quota)>,
+    /// Quotas by row number.
+    pub(crate) quotas: BTreeMap<u64, (QuotaTarget, Quota)>,
 }
 
 impl System {
-    /// The cluster's nodes, by id.
+    /// The cluster's nodes, ordered by ID.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeRecord> {
         self.nodes.values().cloned().collect()
     }
 
-    /// A namespace by its name.
+    /// Looks up a namespace by name.
     #[must_use]
     pub fn namespace(&self, name: &NamespaceName) -> Option<NamespaceView> {
         self.names.get(name).and_then(|id| self.namespaces.get(id)).cloned()
     }
 
-    /// Whether a namespace is being restored, and closed therefore.
+    /// Whether a namespace is closed because it is being restored.
     #[must_use]
     pub fn is_restoring(&self, id: NamespaceId) -> bool {
         self.restoring.contains_key(&id)
     }
 
-    /// All namespaces, by name.
+    /// All namespaces, ordered by name.
     #[must_use]
     pub fn namespaces(&self) -> Vec<NamespaceView> {
         self.names.values().filter_map(|id| self.namespaces.get(id)).cloned().collect()
     }
 
-    /// Where every group but group 0 is placed, by group.
+    /// The placements of all groups except the system group, ordered by group.
     #[must_use]
     pub fn groups(&self) -> Vec<Placement> {
         self.placements.values().cloned().collect()
     }
 
-    /// The number of the row of somebody's quota.
-    pub(crate) fn quota_number(&self, of: &QuotaOf) -> Option<u64> {
-        self.quotas.iter().find(|(_, (whose, _))| whose == of).map(|(number, _)| *number)
+    /// The row number of the quota with this scope.
+    pub(crate) fn quota_number(&self, of: &QuotaTarget) -> Option<u64> {
+        self.quotas.iter().find(|(_, (scope, _))| scope == of).map(|(number, _)| *number)
     }
 
     /// All quotas.
     #[must_use]
-    pub fn quotas(&self) -> BTreeMap<QuotaOf, Quota> {
+    pub fn quotas(&self) -> BTreeMap<QuotaTarget, Quota> {
         self.quotas.values().cloned().collect()
     }
 
-    /// Where a group is placed. Not for group 0.
+    /// A group's placement. The system group has none.
     #[must_use]
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         self.placements.get(&group)
     }
 
-    /// A node, if the cluster has it.
+    /// Looks up a node of the cluster.
     #[must_use]
     pub fn node(&self, node: NodeId) -> Option<&NodeRecord> {
         self.nodes.get(&node)
     }
 
-    /// The zone that a node said it is in; empty: none.
+    /// The zone that a node has reported; empty if it has none.
     #[must_use]
     pub fn zone(&self, node: NodeId) -> &str {
         self.places.get(&node).map_or("", |place| place.zone.as_str())
     }
 
-    /// Whether a node is to be removed.
+    /// Whether a node is being removed.
     #[must_use]
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.places.get(&node).is_some_and(|place| place.leaving)
     }
 
-    /// The life in which a node was removed, if it was.
+    /// The incarnation that a node had when it was removed. `None` if it was not removed.
     #[must_use]
-    pub fn removed(&self, node: NodeId) -> Option<Incarnation> {
+    pub fn removed_incarnation(&self, node: NodeId) -> Option<Incarnation> {
         self.removed.get(&node).copied()
     }
 
-    /// Which node is about to stop.
+    /// The node that holds the drain slot, if any.
     #[must_use]
     pub fn drain(&self) -> Option<Drain> {
         self.drain
     }
 
-    /// Where the groups are to be that move, by group.
+    /// Target nodes of each group that is moving.
     #[must_use]
     pub fn moves(&self) -> &BTreeMap<GroupId, Vec<NodeId>> {
         &self.moves
     }
 
-    /// Where a group's voters should be; `None` when there is no such group. Not for group 0.
+    /// The nodes that should be a group's voters. `None` for the system group and for groups that do not exist.
     #[must_use]
     pub fn voters_of(&self, group: GroupId) -> Option<&[NodeId]> {
         let placed = &self.placements.get(&group)?.nodes;
         Some(self.moves.get(&group).unwrap_or(placed))
     }
 
-    /// Whether a group has a replica on a node, or is to have one: while it moves both its former and its new nodes do.
+    /// Whether a node should host a replica of a group. During a move, both the old and the new nodes do.
     #[must_use]
-    pub fn is_on(&self, group: GroupId, node: NodeId) -> bool {
+    pub fn has_replica_on(&self, group: GroupId, node: NodeId) -> bool {
         let placed = self.placements.get(&group).is_some_and(|placement| placement.nodes.contains(&node));
         placed || self.moves.get(&group).is_some_and(|to| to.contains(&node))
     }
 
-    /// When a tick has something to do.
+    /// When a tick next has work.
     pub(crate) fn next_due(&self) -> Option<Millis> {
         self.drain.map(|drain| drain.until)
     }
 
     pub(crate) fn tick(&mut self, ctx: &mut Context<'_>) {
         if self.drain.is_some_and(|drain| drain.until <= ctx.now) {
-            self.free_slot(ctx);
+            self.release_drain_slot(ctx);
         }
     }
 
     pub(crate) fn row(&self, key: RowKey) -> Option<Vec<u8>> {
         match key {
-            RowKey::Node(id) => self.nodes.get(&id).map(rows::node::encode),
-            RowKey::Namespace(id) => self.namespaces.get(&id).map(rows::namespace::encode),
-            RowKey::Placement(id) => self.placements.get(&id).map(rows::placement::encode),
-            RowKey::RestoredNamespace(id) => self.restoring.get(&id).map(rows::restore::encode_token),
+            RowKey::Node(id) => self.nodes.get(&id).map(encode_row),
+            RowKey::Namespace(id) => self.namespaces.get(&id).map(encode_row),
+            RowKey::Placement(id) => self.placements.get(&id).map(encode_row),
+            RowKey::RestoredNamespace(id) => self.restoring.get(&id).map(encode_row),
             RowKey::User(number) => {
                 let access = &self.access;
-                access.user_rows.name(number).and_then(|name| access.users.get(name)).map(rows::user::encode)
+                access.user_rows.name(number).and_then(|name| access.users.get(name)).map(encode_row)
             }
             RowKey::Role(number) => {
                 let access = &self.access;
-                access.role_rows.name(number).and_then(|name| access.roles.get(name)).map(rows::role::encode)
+                access.role_rows.name(number).and_then(|name| access.roles.get(name)).map(encode_row)
             }
-            RowKey::Quota(number) => self.quotas.get(&number).map(rows::quota::encode),
-            RowKey::Place(id) => self.places.get(&id).map(rows::place::encode),
-            RowKey::Moving(id) => self.moves.get(&id).map(rows::moving::encode),
-            RowKey::Removed(id) => self.removed.get(&id).map(rows::removed::encode),
-            RowKey::Drain => self.drain.as_ref().map(rows::drain::encode),
+            RowKey::Quota(number) => self.quotas.get(&number).map(encode_row),
+            RowKey::NodeStatus(id) => self.places.get(&id).map(encode_row),
+            RowKey::GroupMove(id) => self.moves.get(&id).map(encode_row),
+            RowKey::RemovedNode(id) => self.removed.get(&id).map(encode_row),
+            RowKey::Drain => self.drain.as_ref().map(encode_row),
             _ => None,
         }
     }
@@ -224,9 +230,9 @@ impl System {
         let users = self.access.user_rows.numbers().map(RowKey::User);
         let roles = self.access.role_rows.numbers().map(RowKey::Role);
         let quotas = self.quotas.keys().map(|number| RowKey::Quota(*number));
-        let places = self.places.keys().map(|id| RowKey::Place(*id));
-        let moves = self.moves.keys().map(|id| RowKey::Moving(*id));
-        let removed = self.removed.keys().map(|id| RowKey::Removed(*id));
+        let places = self.places.keys().map(|id| RowKey::NodeStatus(*id));
+        let moves = self.moves.keys().map(|id| RowKey::GroupMove(*id));
+        let removed = self.removed.keys().map(|id| RowKey::RemovedNode(*id));
         let drain = self.drain.map(|_| RowKey::Drain);
         let first = nodes.chain(namespaces).chain(placements).chain(restoring);
         let membership = places.chain(moves).chain(removed).chain(drain);
@@ -234,54 +240,53 @@ impl System {
     }
 
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
-        let bad = |source| LoadError::value(key, source);
         match key {
             RowKey::Node(id) => {
-                self.nodes.insert(id, rows::node::decode(bytes).map_err(bad)?);
+                self.nodes.insert(id, rows::decode(key, bytes)?);
             }
             RowKey::Namespace(id) => {
-                let view = rows::namespace::decode(bytes).map_err(bad)?;
+                let view: NamespaceView = rows::decode(key, bytes)?;
                 self.names.insert(view.name.clone(), id);
                 self.namespaces.insert(id, view);
             }
             RowKey::Placement(id) => {
-                self.placements.insert(id, rows::placement::decode(bytes).map_err(bad)?);
+                self.placements.insert(id, rows::decode(key, bytes)?);
             }
             RowKey::RestoredNamespace(id) => {
                 if !self.namespaces.contains_key(&id) {
                     return Err(LoadError::dangling(key));
                 }
-                self.restoring.insert(id, rows::restore::decode_token(bytes).map_err(bad)?);
+                self.restoring.insert(id, rows::decode(key, bytes)?);
             }
             RowKey::User(number) => {
-                let user = rows::user::decode(bytes).map_err(bad)?;
+                let user: UserRecord = rows::decode(key, bytes)?;
                 self.access.user_rows.insert(number, user.name.clone());
                 self.access.users.insert(user.name.clone(), user);
             }
             RowKey::Role(number) => {
-                let role = rows::role::decode(bytes).map_err(bad)?;
+                let role: RoleRecord = rows::decode(key, bytes)?;
                 self.access.role_rows.insert(number, role.name.clone());
                 self.access.roles.insert(role.name.clone(), role);
             }
             RowKey::Quota(number) => {
-                self.quotas.insert(number, rows::quota::decode(bytes).map_err(bad)?);
+                self.quotas.insert(number, rows::decode(key, bytes)?);
             }
-            RowKey::Place(id) => {
-                self.places.insert(id, rows::place::decode(bytes).map_err(bad)?);
+            RowKey::NodeStatus(id) => {
+                self.places.insert(id, rows::decode(key, bytes)?);
             }
-            RowKey::Moving(id) => {
-                self.moves.insert(id, rows::moving::decode(bytes).map_err(bad)?);
+            RowKey::GroupMove(id) => {
+                self.moves.insert(id, rows::decode(key, bytes)?);
             }
-            RowKey::Removed(id) => {
-                self.removed.insert(id, rows::removed::decode(bytes).map_err(bad)?);
+            RowKey::RemovedNode(id) => {
+                self.removed.insert(id, rows::decode(key, bytes)?);
             }
-            RowKey::Drain => self.drain = Some(rows::drain::decode(bytes).map_err(bad)?),
+            RowKey::Drain => self.drain = Some(rows::decode(key, bytes)?),
             _ => return Err(LoadError::Key(key.encode())),
         }
         Ok(())
     }
 
-    pub(crate) fn changed(effects: &mut Vec<Effect>) {
+    pub(crate) fn notify_placement_changed(effects: &mut Vec<Effect>) {
         if effects.last() != Some(&Effect::PlacementChanged) {
             effects.push(Effect::PlacementChanged);
         }

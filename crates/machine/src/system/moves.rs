@@ -1,52 +1,53 @@
-//! Which group should move, as a pure function of where everything is.
+//! Rebalancing: decides which group should move to which nodes, as a pure function of the current placement.
 //!
-//! One replica of a group at a time, and few groups at a time: a move copies all that a replica has, and costs the group a change
-//! of its voters. Each move makes something better (a node that is to go has less, a group has more replicas or is in more zones,
-//! or two nodes carry more alike), so that they come to an end.
+//! A move copies a whole replica and changes the group's voters, so only one replica per group and only a few groups
+//! move at a time. Rebalancing terminates because every move is an improvement: it takes a replica off a node that is
+//! being removed, adds replicas or zones to a group, or evens out the load of two nodes.
 
-use super::choice::{REPLICAS, wanted};
+use super::replica_selection::{REPLICAS, target_replica_count};
 use super::{Placement, System};
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
-/// Groups that move at the same time.
+/// The most groups that move at the same time. Small, because each move copies a whole replica.
 const MOVES_MAX: usize = 2;
 
 /// A group that should move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Which one.
+    /// The group's ID.
     pub group: GroupId,
-    /// Where it is.
+    /// The nodes that host the group now.
     pub from: Vec<NodeId>,
-    /// Where it should be.
+    /// The nodes that should host the group.
     pub to: Vec<NodeId>,
 }
 
 impl System {
-    /// The move that should begin now, if one should. New replicas are only on nodes that are `usable`.
+    /// The next move to start, if any. New replicas are placed only on `usable` nodes.
     #[must_use]
     pub fn next_move(&self, usable: impl Fn(NodeId) -> bool) -> Option<Move> {
-        let load = self.load();
+        let load = self.replica_counts();
         let hosts: Vec<NodeId> =
             self.nodes.keys().copied().filter(|n| usable(*n) && !self.is_leaving(*n)).collect();
         let mut moving = self.moves.iter();
-        if let Some(elsewhere) = moving.find_map(|(group, to)| self.elsewhere(*group, to, &hosts, &load)) {
-            return Some(elsewhere);
+        if let Some(retargeted) = moving.find_map(|(group, to)| self.retarget(*group, to, &hosts, &load)) {
+            return Some(retargeted);
         }
         if self.moves.len() >= MOVES_MAX {
             return None;
         }
-        let resting = || self.placements.values().filter(|p| !self.moves.contains_key(&p.group));
-        let away = resting().find_map(|p| self.away_from_leaving(p, &hosts, &load));
-        let more = || resting().find_map(|p| self.more_replicas(p, &hosts, &load));
-        let apart = || resting().find_map(|p| self.apart(p, &hosts, &load));
-        let alike = || resting().find_map(|p| self.alike(p, &hosts, &load));
-        away.or_else(more).or_else(apart).or_else(alike)
+        let not_moving = || self.placements.values().filter(|p| !self.moves.contains_key(&p.group));
+        let away = not_moving().find_map(|p| self.move_off_leaving_node(p, &hosts, &load));
+        let more = || not_moving().find_map(|p| self.add_replicas(p, &hosts, &load));
+        let spread = || not_moving().find_map(|p| self.spread_over_zones(p, &hosts, &load));
+        let balance = || not_moving().find_map(|p| self.even_out_load(p, &hosts, &load));
+        away.or_else(more).or_else(spread).or_else(balance)
     }
 
-    /// Where a group goes instead that moves to nodes of which one is to go: that one may be lost, and the move would never end.
-    fn elsewhere(
+    /// A new target for a move whose destination node is being removed. That node may have failed, so the move might
+    /// never finish.
+    fn retarget(
         &self,
         group: GroupId,
         to: &[NodeId],
@@ -54,71 +55,81 @@ impl System {
         load: &BTreeMap<NodeId, usize>,
     ) -> Option<Move> {
         let placement = self.placements.get(&group)?;
-        let aim = Placement { nodes: to.to_vec(), ..placement.clone() };
-        let Move { to, .. } = self.away_from_leaving(&aim, hosts, load)?;
+        let target = Placement { nodes: to.to_vec(), ..placement.clone() };
+        let Move { to, .. } = self.move_off_leaving_node(&target, hosts, load)?;
         Some(Move { group, from: placement.nodes.clone(), to })
     }
 
-    /// Whether a group that moves to these nodes should go elsewhere.
-    pub(crate) fn aims_in_vain(&self, to: &[NodeId]) -> bool {
+    /// Whether a move to these nodes needs a new target, because one of them is being removed.
+    pub(crate) fn needs_new_target(&self, to: &[NodeId]) -> bool {
         to.iter().any(|n| self.is_leaving(*n))
     }
 
-    /// Off a node that is to go, or that is gone.
-    fn away_from_leaving(
+    /// Moves a replica off a node that is being removed or has been removed.
+    fn move_off_leaving_node(
         &self,
         placement: &Placement,
         hosts: &[NodeId],
         load: &BTreeMap<NodeId, usize>,
     ) -> Option<Move> {
-        let goes = |n: &&NodeId| self.is_leaving(**n) || !self.nodes.contains_key(*n);
-        let leaving = *placement.nodes.iter().find(goes)?;
-        self.exchange(placement, leaving, hosts, load).or_else(|| {
-            // Nobody can take its place. With two left of three a majority is still one.
-            let left = without(&placement.nodes, leaving);
+        let is_removed = |n: &&NodeId| self.is_leaving(**n) || !self.nodes.contains_key(*n);
+        let leaving = *placement.nodes.iter().find(is_removed)?;
+        self.replace_node(placement, leaving, hosts, load).or_else(|| {
+            // No node can replace it, so shrink the group. Two of three replicas are still a majority.
+            let remaining = without(&placement.nodes, leaving);
             let staying = self.nodes.keys().filter(|n| !self.is_leaving(**n)).count();
-            (!left.is_empty() && staying <= left.len()).then(|| moved(placement, left))
+            (!remaining.is_empty() && staying <= remaining.len()).then(|| new_move(placement, remaining))
         })
     }
 
-    /// As many replicas as there should be.
-    fn more_replicas(
+    /// Adds replicas to a group that has fewer than the target number.
+    fn add_replicas(
         &self,
         placement: &Placement,
         hosts: &[NodeId],
         load: &BTreeMap<NodeId, usize>,
     ) -> Option<Move> {
-        let count = wanted(self.nodes.keys().filter(|n| !self.is_leaving(**n)).count());
+        let count = target_replica_count(self.nodes.keys().filter(|n| !self.is_leaving(**n)).count());
         if placement.nodes.len() >= count.min(REPLICAS) {
             return None;
         }
         let mut to = placement.nodes.clone();
         while to.len() < count {
-            let next = self.best(hosts.iter().copied().filter(|n| !to.contains(n)), &to, load)?;
+            let next = self.best_candidate(hosts.iter().copied().filter(|n| !to.contains(n)), &to, load)?;
             to.push(next);
         }
-        Some(moved(placement, to))
+        Some(new_move(placement, to))
     }
 
-    /// Into more zones.
-    fn apart(&self, placement: &Placement, hosts: &[NodeId], load: &BTreeMap<NodeId, usize>) -> Option<Move> {
-        let zones = self.zones(&placement.nodes);
-        let moves = placement.nodes.iter().filter_map(|n| self.exchange(placement, *n, hosts, load));
-        moves.max_by_key(|m| self.zones(&m.to)).filter(|m| self.zones(&m.to) > zones)
+    /// Moves a replica if that spreads the group over more zones.
+    fn spread_over_zones(
+        &self,
+        placement: &Placement,
+        hosts: &[NodeId],
+        load: &BTreeMap<NodeId, usize>,
+    ) -> Option<Move> {
+        let zones = self.zone_count(&placement.nodes);
+        let moves = placement.nodes.iter().filter_map(|n| self.replace_node(placement, *n, hosts, load));
+        moves.max_by_key(|m| self.zone_count(&m.to)).filter(|m| self.zone_count(&m.to) > zones)
     }
 
-    /// From the node with the most replicas of these to one that has at least two less.
-    fn alike(&self, placement: &Placement, hosts: &[NodeId], load: &BTreeMap<NodeId, usize>) -> Option<Move> {
-        let of = |n: &NodeId| load.get(n).copied().unwrap_or_default();
-        let fullest = *placement.nodes.iter().max_by_key(|n| (of(n), **n))?;
+    /// Moves a replica from the group's most loaded node to a node with at least two fewer replicas.
+    fn even_out_load(
+        &self,
+        placement: &Placement,
+        hosts: &[NodeId],
+        load: &BTreeMap<NodeId, usize>,
+    ) -> Option<Move> {
+        let load_of = |n: &NodeId| load.get(n).copied().unwrap_or_default();
+        let fullest = *placement.nodes.iter().max_by_key(|n| (load_of(n), **n))?;
         let others = hosts.iter().copied().filter(|n| !placement.nodes.contains(n));
-        let lighter: Vec<NodeId> = others.filter(|n| of(n) + 2 <= of(&fullest)).collect();
-        let moved = self.exchange(placement, fullest, &lighter, load)?;
-        (self.zones(&moved.to) >= self.zones(&placement.nodes)).then_some(moved)
+        let lighter: Vec<NodeId> = others.filter(|n| load_of(n) + 2 <= load_of(&fullest)).collect();
+        let moved = self.replace_node(placement, fullest, &lighter, load)?;
+        (self.zone_count(&moved.to) >= self.zone_count(&placement.nodes)).then_some(moved)
     }
 
-    /// One node for another.
-    fn exchange(
+    /// Replaces the node `leaving` by the best of the other `hosts`.
+    fn replace_node(
         &self,
         placement: &Placement,
         leaving: NodeId,
@@ -126,9 +137,10 @@ impl System {
         load: &BTreeMap<NodeId, usize>,
     ) -> Option<Move> {
         let mut to = without(&placement.nodes, leaving);
-        let next = self.best(hosts.iter().copied().filter(|n| !placement.nodes.contains(n)), &to, load)?;
+        let next =
+            self.best_candidate(hosts.iter().copied().filter(|n| !placement.nodes.contains(n)), &to, load)?;
         to.push(next);
-        Some(moved(placement, to))
+        Some(new_move(placement, to))
     }
 }
 
@@ -136,7 +148,7 @@ fn without(nodes: &[NodeId], node: NodeId) -> Vec<NodeId> {
     nodes.iter().copied().filter(|n| *n != node).collect()
 }
 
-fn moved(placement: &Placement, mut to: Vec<NodeId>) -> Move {
+fn new_move(placement: &Placement, mut to: Vec<NodeId>) -> Move {
     to.sort_unstable();
     Move { group: placement.group, from: placement.nodes.clone(), to }
 }

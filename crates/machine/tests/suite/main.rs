@@ -1,4 +1,5 @@
-//! What the state machine answers and does. One test binary, because each one compiles the generic code of the crate again.
+//! Integration tests of the state machine. They form one test binary, because each additional binary would compile the
+//! crate's generic code again.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod common;

@@ -1,13 +1,13 @@
-//! A node's copy of the users and roles, and authentication against it.
+//! Authenticates callers against this node's in-memory copy of the users and roles.
 
-use super::caller::{Caller, Known, Need, Proof, unauthenticated};
+use super::caller::{AuthenticatedUser, Caller, Proof, Requirement, unauthenticated};
+use super::credential_cache::{CredentialCache, Fingerprint, LastLogin};
 use super::credentials::Credentials;
 use super::log_limit::LogLimit;
 use super::password::Passwords;
-use super::queues::Queues;
+use super::queues::KeyedQueues;
 use super::token::TokenKeys;
-use super::verified::{Fingerprint, LastLogin, Verified};
-use super::view::View;
+use super::view::AccessView;
 use futures::FutureExt;
 use quorate_types::{Clock, Entropy, Reason, Refusal};
 use quorate_wire::ConnectionInfo;
@@ -24,25 +24,27 @@ use tonic::codegen::http::{Extensions, HeaderMap, HeaderValue};
 /// connection after 10 s of silence.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The least time between two guesses of one user's password from one address: about as long as a hash takes.
+/// The minimum time between two guesses of one user's password from one address: about as long as a hash takes.
 const GUESS_INTERVAL: Duration = Duration::from_millis(25);
 
 /// How often an open stream checks whether its token has expired.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Users and roles. Empty until the node has its replica of group 0. Cheap to clone.
+/// Authenticates callers and checks their permissions. Refuses all of them until the node has its replica of group 0,
+/// which stores the users and roles. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Access(Arc<Inner>);
+pub(crate) struct AccessControl(Arc<Inner>);
 
 struct Inner {
-    view: RwLock<Option<Arc<View>>>,
+    view: RwLock<Option<Arc<AccessView>>>,
     /// Incremented whenever the view changes.
     revision: watch::Sender<u64>,
     passwords: Passwords,
     tokens: Option<TokenKeys>,
-    verified: Verified,
-    /// By source address and user name, so that guessing one user's password does not delay other users at the same address.
-    logins: Queues<(Option<IpAddr>, String)>,
+    credential_cache: CredentialCache,
+    /// One queue per source address and user name, so that guessing one user's password does not delay other users at
+    /// the same address.
+    login_queues: KeyedQueues<(Option<IpAddr>, String)>,
     failed_logins: LogLimit,
     clock: Arc<dyn Clock>,
 }
@@ -54,7 +56,7 @@ struct Login {
     source: Option<IpAddr>,
 }
 
-impl Access {
+impl AccessControl {
     /// Accepts passwords, and tokens that are signed by one of `tokens`.
     pub(crate) fn new(tokens: Option<TokenKeys>, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Self {
         Self(Arc::new(Inner {
@@ -62,28 +64,28 @@ impl Access {
             revision: watch::Sender::new(0),
             passwords: Passwords::new(Arc::clone(&entropy)),
             tokens,
-            verified: Verified::new(&*entropy),
-            logins: Queues::new(),
+            credential_cache: CredentialCache::new(&*entropy),
+            login_queues: KeyedQueues::new(),
             failed_logins: LogLimit::default(),
             clock,
         }))
     }
 
-    /// The hasher for new passwords. It shares its limits with the checks of logins.
+    /// The hasher for new passwords. It shares its concurrency limit with the password checks of logins.
     pub(crate) fn passwords(&self) -> Passwords {
         self.0.passwords.clone()
     }
 
     /// Replaces the users and roles.
-    pub(crate) fn set(&self, view: View) {
+    pub(crate) fn set_view(&self, view: AccessView) {
         *self.0.view.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(view));
         self.0.revision.send_modify(|revision| *revision += 1);
     }
 
-    fn view(&self) -> Result<Arc<View>, Refusal> {
+    fn view(&self) -> Result<Arc<AccessView>, Refusal> {
         let view = self.0.view.read().unwrap_or_else(PoisonError::into_inner).clone();
         view.ok_or_else(|| {
-            let text = "this node does not know the users yet: try again, or another node";
+            let text = "this node has not loaded the users yet: retry, or use another node";
             Refusal::new(Reason::NotReady, text)
         })
     }
@@ -111,7 +113,7 @@ impl Access {
             return Ok(self.caller(user.ok_or_else(unauthenticated)?.to_owned(), Proof::Certificate, remote));
         };
         let source = connection.map(ConnectionInfo::source);
-        let fingerprint = self.0.verified.fingerprint(header, source).ok_or_else(unauthenticated)?;
+        let fingerprint = self.0.credential_cache.fingerprint(header, source).ok_or_else(unauthenticated)?;
         let (login, last_login) = (Login { fingerprint, remote, source }, extensions.get::<LastLogin>());
         if last_login.and_then(LastLogin::get) == Some(fingerprint)
             && let Some((user, proof)) = self.cached(&view, &login)
@@ -131,8 +133,8 @@ impl Access {
         Ok(self.caller(user, proof, remote))
     }
 
-    fn cached(&self, view: &View, login: &Login) -> Option<(String, Proof)> {
-        let cached = self.0.verified.get(&login.fingerprint);
+    fn cached(&self, view: &AccessView, login: &Login) -> Option<(String, Proof)> {
+        let cached = self.0.credential_cache.get(&login.fingerprint);
         cached.filter(|(user, proof)| self.current_roles(view, user, proof).is_ok())
     }
 
@@ -150,35 +152,37 @@ impl Access {
                 "too many logins are waiting for their password check: try again in a moment",
             )
         };
-        let turn = timeout_at(deadline, self.0.logins.turn((login.source, user.clone())))
+        let turn = timeout_at(deadline, self.0.login_queues.wait_turn((login.source, user.clone())))
             .await
             .map_err(overloaded)?;
         let view = self.view()?;
         if let Some(cached) = self.cached(&view, login) {
             return Ok(cached);
         }
-        // A caller that gets no immediate answer knows that its password is not in the cache. It must not get the next guess sooner by
-        // cancelling this one, so a timer holds the turn as well.
+        // A caller that gets no immediate answer learns that its guess is not the cached password. Cancelling the call
+        // must not let it guess again sooner, so a timer also holds the turn.
         let turn = Arc::new(turn);
         let timer_turn = Arc::clone(&turn);
         tokio::spawn(sleep(GUESS_INTERVAL).map(|()| drop(timer_turn)));
 
-        let worker =
-            timeout_at(deadline, self.0.passwords.worker(login.source)).await.map_err(overloaded)??;
+        let worker = timeout_at(deadline, self.0.passwords.acquire_permit(login.source))
+            .await
+            .map_err(overloaded)??;
         let hash = view.users.get(&user).and_then(|user| user.password.clone());
         if !worker.verify(password, hash.clone()).await? {
             return Err(self.refuse(login, Some(&user), &"wrong password or unknown user"));
         }
         let proof = Proof::Password(hash.ok_or_else(unauthenticated)?);
-        self.0.verified.put(login.fingerprint, &user, &proof);
+        self.0.credential_cache.put(login.fingerprint, &user, &proof);
         Ok((user, proof))
     }
 
     fn check_token(&self, login: &Login, token: &str) -> Result<(String, Proof), Refusal> {
         let keys = self.0.tokens.as_ref().ok_or_else(unauthenticated)?;
-        let claims = keys.verify(token, self.seconds()).map_err(|error| self.refuse(login, None, &error))?;
-        let proof = Proof::Token { until: claims.until, roles: claims.roles.map(Into::into) };
-        self.0.verified.put(login.fingerprint, &claims.user, &proof);
+        let claims =
+            keys.verify(token, self.now_seconds()).map_err(|error| self.refuse(login, None, &error))?;
+        let proof = Proof::Token { until: claims.expires_at, roles: claims.roles.map(Into::into) };
+        self.0.credential_cache.put(login.fingerprint, &claims.user, &proof);
         Ok((claims.user, proof))
     }
 
@@ -192,63 +196,67 @@ impl Access {
     }
 
     fn caller(&self, user: String, proof: Proof, remote: Option<SocketAddr>) -> Caller {
-        Caller::Known(Arc::new(Known { user, remote, proof, access: self.clone() }))
+        Caller::User(Arc::new(AuthenticatedUser { user, remote, proof, access: self.clone() }))
     }
 
-    fn seconds(&self) -> u64 {
+    fn now_seconds(&self) -> u64 {
         self.0.clock.now().get() / 1_000
     }
 
     fn has_expired(&self, proof: &Proof) -> bool {
-        matches!(proof, Proof::Token { until, .. } if *until <= self.seconds())
+        matches!(proof, Proof::Token { until, .. } if *until <= self.now_seconds())
     }
 
     /// The user's roles, or `UNAUTHENTICATED` if the proof is no longer valid.
-    fn current_roles(&self, view: &View, user: &str, proof: &Proof) -> Result<Arc<[String]>, Refusal> {
-        let of_user = || view.users.get(user).map(|user| Arc::clone(&user.roles)).ok_or_else(unauthenticated);
+    fn current_roles(&self, view: &AccessView, user: &str, proof: &Proof) -> Result<Arc<[String]>, Refusal> {
+        let user_roles =
+            || view.users.get(user).map(|user| Arc::clone(&user.roles)).ok_or_else(unauthenticated);
         match proof {
             Proof::Password(hash) => {
-                let known = view.users.get(user).and_then(|user| user.password.as_ref());
-                if known == Some(hash) { of_user() } else { Err(unauthenticated()) }
+                let current_hash = view.users.get(user).and_then(|user| user.password.as_ref());
+                if current_hash == Some(hash) { user_roles() } else { Err(unauthenticated()) }
             }
             token @ Proof::Token { .. } if self.has_expired(token) => Err(unauthenticated()),
             Proof::Token { roles: Some(roles), .. } => Ok(Arc::clone(roles)),
-            Proof::Token { roles: None, .. } => Ok(of_user().unwrap_or_else(|_| Arc::from([]))),
-            Proof::Certificate => of_user(),
+            Proof::Token { roles: None, .. } => Ok(user_roles().unwrap_or_else(|_| Arc::from([]))),
+            Proof::Certificate => user_roles(),
         }
     }
 
-    pub(super) fn roles_of(&self, known: &Known) -> Result<Arc<[String]>, Refusal> {
-        self.current_roles(&*self.view()?, &known.user, &known.proof)
+    pub(super) fn roles_of(&self, identity: &AuthenticatedUser) -> Result<Arc<[String]>, Refusal> {
+        self.current_roles(&*self.view()?, &identity.user, &identity.proof)
     }
 
-    pub(super) fn check(&self, known: &Known, need: Need<'_>) -> Result<(), Refusal> {
+    pub(super) fn check(&self, identity: &AuthenticatedUser, need: Requirement<'_>) -> Result<(), Refusal> {
         let view = self.view()?;
-        let roles = self.current_roles(&view, &known.user, &known.proof)?;
+        let roles = self.current_roles(&view, &identity.user, &identity.proof)?;
         if view.permits(&roles, need) {
             return Ok(());
         }
-        let text =
-            format!("user {} may not do this: it needs {need}, which none of its roles permits", known.user);
+        let text = format!(
+            "user {} may not do this: it needs {need}, which none of its roles permits",
+            identity.user
+        );
         Err(Refusal::new(Reason::PermissionDenied, text))
     }
 
     /// # Errors
     /// `UNAUTHENTICATED` if the token has expired.
-    pub(super) fn check_time(&self, known: &Known) -> Result<(), Refusal> {
-        if self.has_expired(&known.proof) { Err(unauthenticated()) } else { Ok(()) }
+    pub(super) fn check_not_expired(&self, identity: &AuthenticatedUser) -> Result<(), Refusal> {
+        if self.has_expired(&identity.proof) { Err(unauthenticated()) } else { Ok(()) }
     }
 
     pub(super) fn revision(&self) -> u64 {
         *self.0.revision.borrow()
     }
 
-    pub(super) async fn changed(&self, known: &Known, revision: u64) {
+    /// Completes when the users or roles differ from `revision`, or when the caller's token expires.
+    pub(super) async fn changed(&self, identity: &AuthenticatedUser, revision: u64) {
         let mut changes = self.0.revision.subscribe();
         let expired = async {
-            match known.proof {
+            match identity.proof {
                 Proof::Token { .. } => {
-                    while !self.has_expired(&known.proof) {
+                    while !self.has_expired(&identity.proof) {
                         sleep(EXPIRY_CHECK_INTERVAL).await;
                     }
                 }

@@ -1,9 +1,9 @@
-//! Logins under attack, and callers that one node passes to another.
+//! Tests of logins during password-guessing attacks, and of caller identities that one node forwards to another.
 
-use super::caller::{Caller, Need};
+use super::caller::{Caller, Requirement};
 use super::layer::AuthLayer;
 use super::password::hash;
-use super::{Access, LastLogin, PASSED, View};
+use super::{AccessControl, AccessView, CALLER_HEADER, LastLogin};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream::FuturesUnordered;
@@ -16,30 +16,30 @@ use std::sync::Arc;
 use tonic::codegen::http;
 use tower::{Layer, ServiceExt, service_fn};
 
-struct Fixed;
+struct FixedClockAndEntropy;
 
-impl Clock for Fixed {
+impl Clock for FixedClockAndEntropy {
     fn now(&self) -> Millis {
         Millis::new(1)
     }
 }
 
-impl Entropy for Fixed {
+impl Entropy for FixedClockAndEntropy {
     fn next_u64(&self) -> u64 {
         1
     }
 }
 
 /// A node with the user `admin`.
-fn node() -> Access {
-    let access = Access::new(None, Arc::new(Fixed), Arc::new(Fixed));
+fn node() -> AccessControl {
+    let access = AccessControl::new(None, Arc::new(FixedClockAndEntropy), Arc::new(FixedClockAndEntropy));
     set_password(&access, "correct horse");
     access
 }
 
-fn set_password(access: &Access, password: &str) {
+fn set_password(access: &AccessControl, password: &str) {
     let hashed = hash(password.as_bytes(), [7; 16], &mut Vec::new());
-    access.set(View::with("admin", hashed.map(PasswordHash), Vec::new()));
+    access.set_view(AccessView::with_user("admin", hashed.map(PasswordHash), Vec::new()));
 }
 
 fn request(host: u8, user_and_password: String) -> http::Request<()> {
@@ -50,13 +50,13 @@ fn request(host: u8, user_and_password: String) -> http::Request<()> {
 }
 
 /// Logs in on a new connection.
-async fn log_in(access: &Access, host: u8, user_and_password: String) -> Result<Caller, Refusal> {
+async fn log_in(access: &AccessControl, host: u8, user_and_password: String) -> Result<Caller, Refusal> {
     let request = request(host, user_and_password);
     access.authenticate(request.headers(), request.extensions()).await
 }
 
 /// Queues 200 wrong logins from host 1, then logs in from `host`. Returns how many wrong logins were answered first.
-async fn logins_ahead(access: &Access, host: u8, wrong: fn(u32) -> String) -> usize {
+async fn count_logins_ahead(access: &AccessControl, host: u8, wrong: fn(u32) -> String) -> usize {
     let attempts = (0..200).map(|number| (1, wrong(number))).chain([(host, "admin:correct horse".into())]);
     let logins: FuturesUnordered<_> = attempts.map(|(host, sent)| log_in(access, host, sent)).collect();
     logins.take_while(|login| std::future::ready(login.is_err())).count().await
@@ -65,22 +65,22 @@ async fn logins_ahead(access: &Access, host: u8, wrong: fn(u32) -> String) -> us
 #[tokio::test]
 async fn flood_of_wrong_passwords_does_not_delay_other_logins() {
     let any_user = |number| format!("user{number}:wrong");
-    assert!(logins_ahead(&node(), 2, any_user).await < 5, "from another address");
-    assert!(logins_ahead(&node(), 1, |number| format!("bob:{number}")).await < 5, "as another user");
+    assert!(count_logins_ahead(&node(), 2, any_user).await < 5, "from another address");
+    assert!(count_logins_ahead(&node(), 1, |number| format!("bob:{number}")).await < 5, "as another user");
     let access = node();
     log_in(&access, 1, "admin:correct horse".into()).await.unwrap();
-    assert!(logins_ahead(&access, 1, any_user).await < 5, "after an earlier login");
+    assert!(count_logins_ahead(&access, 1, any_user).await < 5, "after an earlier login");
 }
 
 #[tokio::test]
 async fn cache_does_not_speed_up_guessing() {
-    let (access, known) = (node(), request(1, "admin:correct horse".into()));
-    access.authenticate(known.headers(), known.extensions()).await.unwrap();
+    let (access, logged_in) = (node(), request(1, "admin:correct horse".into()));
+    access.authenticate(logged_in.headers(), logged_in.extensions()).await.unwrap();
     let is_answered_at_once = |host, sent: &str| log_in(&access, host, sent.into()).now_or_never().is_some();
     assert!(!is_answered_at_once(2, "admin:correct horse"), "from another address");
     assert!(!is_answered_at_once(1, "admin:wrong"));
     assert!(!is_answered_at_once(1, "admin:correct horse"), "right after a cancelled guess");
-    let again = access.authenticate(known.headers(), known.extensions()).now_or_never();
+    let again = access.authenticate(logged_in.headers(), logged_in.extensions()).now_or_never();
     assert!(again.is_some(), "a connection that has logged in does not wait");
 }
 
@@ -88,19 +88,19 @@ async fn cache_does_not_speed_up_guessing() {
 async fn huge_names_are_neither_cached_nor_quoted() {
     let caller = log_in(&node(), 1, "admin:correct horse".into()).await.unwrap();
     let name = "\n".repeat(1 << 20);
-    let refusal = caller.checked().check(Permission::Publish, "", &name).unwrap_err();
+    let refusal = caller.with_cache().check(Permission::Publish, "", &name).unwrap_err();
     assert_eq!(refusal.reason, Reason::InvalidArgument);
-    assert!(Need::Of(Permission::Publish, &name, &name).to_string().len() < 500);
+    assert!(Requirement::OnName(Permission::Publish, &name, &name).to_string().len() < 500);
 }
 
 #[tokio::test]
 async fn changed_password_ends_a_call_that_another_node_serves() {
     let (first, second) = (node(), node());
-    let header = log_in(&first, 1, "admin:correct horse".into()).await.unwrap().passed_on().unwrap();
-    let caller = second.passed(header.as_bytes()).checked();
-    assert_eq!(caller.check_known(), Ok(()));
+    let header = log_in(&first, 1, "admin:correct horse".into()).await.unwrap().to_header().unwrap();
+    let caller = second.caller_from_header(header.as_bytes()).with_cache();
+    assert_eq!(caller.check_authenticated(), Ok(()));
     set_password(&second, "battery staple");
-    assert_eq!(caller.check_known().unwrap_err().reason, Reason::Unauthenticated);
+    assert_eq!(caller.check_authenticated().unwrap_err().reason, Reason::Unauthenticated);
 }
 
 #[tokio::test]
@@ -108,14 +108,14 @@ async fn call_on_the_peer_port_without_an_identity_has_no_permissions() {
     for (header, is_permitted) in [(None, false), (Some("garbage"), false), (Some("node"), true)] {
         let service = service_fn(move |request: http::Request<()>| async move {
             let caller = request.extensions().get::<Caller>().unwrap();
-            assert_eq!(caller.check(Need::Everywhere(Permission::Administer)).is_ok(), is_permitted);
-            assert_eq!(caller.checked().check_known().is_ok(), is_permitted);
+            assert_eq!(caller.check(Requirement::Global(Permission::Administer)).is_ok(), is_permitted);
+            assert_eq!(caller.with_cache().check_authenticated().is_ok(), is_permitted);
             Ok::<_, Infallible>(http::Response::new(tonic::body::Body::empty()))
         });
         let mut request = http::Request::new(());
         if let Some(header) = header {
-            request.headers_mut().insert(PASSED, http::HeaderValue::from_static(header));
+            request.headers_mut().insert(CALLER_HEADER, http::HeaderValue::from_static(header));
         }
-        AuthLayer::of_peers(Some(node())).layer(service).oneshot(request).await.unwrap();
+        AuthLayer::for_peers(Some(node())).layer(service).oneshot(request).await.unwrap();
     }
 }

@@ -1,6 +1,6 @@
 //! The caller of a method, and the checks of its permissions.
 
-use super::access::Access;
+use super::access::AccessControl;
 use futures::future::BoxFuture;
 use quorate_types::{Permission, Reason, Refusal};
 use serde::{Deserialize, Serialize};
@@ -9,46 +9,48 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What a call needs. An empty namespace is `default`.
+/// The permission that a call requires. The string fields are the namespace and, if present, the name of a topic or
+/// subscription. An empty namespace means `default`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need<'a> {
-    /// This permission in the namespace for the topic or subscription.
-    Of(Permission, &'a str, &'a str),
-    /// This permission for any topic or subscription of the namespace.
-    Somewhere(Permission, &'a str),
-    /// Any permission in the namespace for the topic or subscription: to see that it is there.
-    AnyOf(&'a str, &'a str),
+pub(crate) enum Requirement<'a> {
+    /// The permission for the named topic or subscription.
+    OnName(Permission, &'a str, &'a str),
+    /// The permission for at least one topic or subscription of the namespace.
+    OnSomeName(Permission, &'a str),
+    /// Any permission for the named topic or subscription. This is enough to see that it exists.
+    AnyOnName(&'a str, &'a str),
     /// Any permission in the namespace.
-    AnySomewhere(&'a str),
-    /// This permission for all topics and subscriptions of the namespace.
-    Throughout(Permission, &'a str),
-    /// This permission for everything.
-    Everywhere(Permission),
+    AnyInNamespace(&'a str),
+    /// The permission for all topics and subscriptions of the namespace.
+    OnAllNames(Permission, &'a str),
+    /// The permission for all names in all namespaces.
+    Global(Permission),
 }
 
-impl fmt::Display for Need<'_> {
+impl fmt::Display for Requirement<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ns = |namespace| quoted(super::view::namespace_or_default(namespace));
         match *self {
-            Self::Of(permission, namespace, name) => {
+            Self::OnName(permission, namespace, name) => {
                 write!(f, "{permission} for {} in namespace {}", quoted(name), ns(namespace))
             }
-            Self::Somewhere(permission, namespace) => {
+            Self::OnSomeName(permission, namespace) => {
                 write!(f, "{permission} in namespace {}", ns(namespace))
             }
-            Self::AnyOf(namespace, name) => {
+            Self::AnyOnName(namespace, name) => {
                 write!(f, "any permission for {} in namespace {}", quoted(name), ns(namespace))
             }
-            Self::AnySomewhere(namespace) => write!(f, "any permission in namespace {}", ns(namespace)),
-            Self::Throughout(permission, namespace) => {
+            Self::AnyInNamespace(namespace) => write!(f, "any permission in namespace {}", ns(namespace)),
+            Self::OnAllNames(permission, namespace) => {
                 write!(f, "{permission} for all names (\"#\") in namespace {}", ns(namespace))
             }
-            Self::Everywhere(permission) => write!(f, "{permission} for everything"),
+            Self::Global(permission) => write!(f, "{permission} for everything"),
         }
     }
 }
 
-/// No valid name is longer. Permissions are checked before names are validated, so a name here may have megabytes.
+/// The maximum length of a valid name. Permissions are checked before names are validated, so a name that arrives here
+/// can be megabytes long.
 const NAME_BYTES_MAX: usize = 200;
 
 /// A name in quotes, escaped and cut to [`NAME_BYTES_MAX`] characters.
@@ -61,7 +63,7 @@ fn quoted(name: &str) -> String {
 pub(super) enum Proof {
     /// With the password that has this hash.
     Password(quorate_machine::PasswordHash),
-    /// With a token. `until` is its expiry in seconds since 1970, and `roles` its claim of that name.
+    /// With a token. `until` is its expiry in seconds since 1970, and `roles` is its `roles` claim.
     Token { until: u64, roles: Option<Arc<[String]>> },
     /// With a client certificate.
     Certificate,
@@ -73,72 +75,76 @@ pub(crate) enum Caller {
     /// Has all permissions: another node, or any client while authentication is off.
     Unrestricted,
     /// Has no identity and no permissions.
-    Nobody,
+    Anonymous,
     /// An authenticated user.
-    Known(Arc<Known>),
+    User(Arc<AuthenticatedUser>),
 }
 
-pub(crate) struct Known {
+/// An authenticated user, and the credentials that it presented.
+pub(crate) struct AuthenticatedUser {
     pub(super) user: String,
     pub(super) remote: Option<SocketAddr>,
     pub(super) proof: Proof,
-    pub(super) access: Access,
+    pub(super) access: AccessControl,
 }
 
 impl Caller {
-    /// For [`Option::unwrap_or`].
-    pub(crate) const NOBODY: Self = Self::Nobody;
+    /// A constant to borrow as the default in [`Option::unwrap_or`].
+    pub(crate) const ANONYMOUS: Self = Self::Anonymous;
 
-    fn as_known(&self) -> Option<&Arc<Known>> {
+    fn as_user(&self) -> Option<&Arc<AuthenticatedUser>> {
         match self {
-            Self::Known(known) => Some(known),
-            Self::Unrestricted | Self::Nobody => None,
+            Self::User(known) => Some(known),
+            Self::Unrestricted | Self::Anonymous => None,
         }
     }
 
     /// The user's name, if the caller is a user.
     pub(crate) fn user(&self) -> Option<&str> {
-        self.as_known().map(|known| known.user.as_str())
+        self.as_user().map(|known| known.user.as_str())
     }
 
     /// Whether the caller logged in with the password of `user`. A token is not enough: it may carry fewer roles than its user has.
-    pub(crate) fn has_password_of(&self, user: &str) -> bool {
-        self.as_known().is_some_and(|known| known.user == user && matches!(known.proof, Proof::Password(_)))
+    pub(crate) fn logged_in_with_password_of(&self, user: &str) -> bool {
+        self.as_user().is_some_and(|known| known.user == user && matches!(known.proof, Proof::Password(_)))
     }
 
     /// The client's address.
     pub(crate) fn remote(&self) -> Option<SocketAddr> {
-        self.as_known().and_then(|known| known.remote)
+        self.as_user().and_then(|known| known.remote)
     }
 
     /// The caller's current roles.
     pub(crate) fn roles(&self) -> Vec<String> {
-        let roles = |known: &Arc<Known>| known.access.roles_of(known).ok().map(|roles| roles.to_vec());
-        self.as_known().and_then(roles).unwrap_or_default()
+        let roles =
+            |known: &Arc<AuthenticatedUser>| known.access.roles_of(known).ok().map(|roles| roles.to_vec());
+        self.as_user().and_then(roles).unwrap_or_default()
     }
 
+    /// Checks that the caller currently has the required permission.
+    ///
     /// # Errors
     /// `PERMISSION_DENIED` names the missing permission. `UNAUTHENTICATED` if the credentials are no longer valid.
-    pub(crate) fn check(&self, need: Need<'_>) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, required: Requirement<'_>) -> Result<(), Refusal> {
         match self {
             Self::Unrestricted => Ok(()),
-            Self::Nobody => Err(unauthenticated()),
-            Self::Known(known) => known.access.check(known, need),
+            Self::Anonymous => Err(unauthenticated()),
+            Self::User(known) => known.access.check(known, required),
         }
     }
 
-    /// A caller for a stream, which caches the results of its checks.
-    pub(crate) fn checked(&self) -> Checked {
-        Checked { caller: self.clone(), revision: self.revision(), permitted: HashSet::new() }
+    /// Wraps the caller for a long-lived stream, so that the results of permission checks are cached.
+    pub(crate) fn with_cache(&self) -> CachedCaller {
+        CachedCaller { caller: self.clone(), revision: self.revision(), permitted: HashSet::new() }
     }
 
     fn revision(&self) -> u64 {
-        self.as_known().map_or(0, |known| known.access.revision())
+        self.as_user().map_or(0, |known| known.access.revision())
     }
 }
 
 /// A caller whose permissions are cached until users or roles change.
-pub(crate) struct Checked {
+pub(crate) struct CachedCaller {
     caller: Caller,
     revision: u64,
     /// Never iterated, so its order does not matter.
@@ -146,9 +152,11 @@ pub(crate) struct Checked {
 }
 
 /// Bounds the cache of a client that keeps naming new topics.
-const PERMITTED_MAX: usize = 1_024;
+const CACHED_PERMISSIONS_MAX: usize = 1_024;
 
-impl Checked {
+impl CachedCaller {
+    /// Checks that the caller has a permission for a topic or subscription. Successful checks are cached.
+    ///
     /// # Errors
     /// As [`Caller::check`]; `INVALID_ARGUMENT` for a name that is too long to be valid.
     pub(crate) fn check(
@@ -157,16 +165,16 @@ impl Checked {
         namespace: &str,
         name: &str,
     ) -> Result<(), Refusal> {
-        let Caller::Known(known) = &self.caller else {
-            return self.caller.check(Need::Of(permission, namespace, name));
+        let Caller::User(known) = &self.caller else {
+            return self.caller.check(Requirement::OnName(permission, namespace, name));
         };
         if namespace.len().max(name.len()) > NAME_BYTES_MAX {
             let text = format!("a name in the request is longer than {NAME_BYTES_MAX} bytes");
-            return Err(Refusal::new(Reason::InvalidArgument, text));
+            return Err(Refusal::invalid(text));
         }
-        known.access.check_time(known)?;
+        known.access.check_not_expired(known)?;
         let revision = known.access.revision();
-        if revision != self.revision || self.permitted.len() >= PERMITTED_MAX {
+        if revision != self.revision || self.permitted.len() >= CACHED_PERMISSIONS_MAX {
             self.permitted.clear();
             self.revision = revision;
         }
@@ -175,7 +183,7 @@ impl Checked {
         if self.permitted.contains(&key) {
             return Ok(());
         }
-        self.caller.check(Need::Of(permission, namespace, name))?;
+        self.caller.check(Requirement::OnName(permission, namespace, name))?;
         self.permitted.insert(key);
         Ok(())
     }
@@ -184,11 +192,11 @@ impl Checked {
     ///
     /// # Errors
     /// `UNAUTHENTICATED` if they are not.
-    pub(crate) fn check_known(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_authenticated(&self) -> Result<(), Refusal> {
         match &self.caller {
             Caller::Unrestricted => Ok(()),
-            Caller::Nobody => Err(unauthenticated()),
-            Caller::Known(known) => known.access.roles_of(known).map(drop),
+            Caller::Anonymous => Err(unauthenticated()),
+            Caller::User(known) => known.access.roles_of(known).map(drop),
         }
     }
 
@@ -197,7 +205,7 @@ impl Checked {
     /// # Errors
     /// As [`Caller::check`].
     pub(crate) fn check_namespace(&self, namespace: &str) -> Result<(), Refusal> {
-        self.caller.check(Need::AnySomewhere(namespace))
+        self.caller.check(Requirement::AnyInNamespace(namespace))
     }
 
     /// The user's name, if the caller is a user.
@@ -215,8 +223,8 @@ impl Checked {
         let (caller, revision) = (self.caller.clone(), self.revision);
         Box::pin(async move {
             match caller {
-                Caller::Known(known) => known.access.changed(&known, revision).await,
-                Caller::Unrestricted | Caller::Nobody => std::future::pending().await,
+                Caller::User(known) => known.access.changed(&known, revision).await,
+                Caller::Unrestricted | Caller::Anonymous => std::future::pending().await,
             }
         })
     }

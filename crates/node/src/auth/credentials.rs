@@ -1,11 +1,11 @@
-//! Parses the metadata `authorization`.
+//! Parses the `authorization` header of a call: `Basic` (user and password) or `Bearer` (token).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// Longer values are invalid. gRPC clients commonly limit all metadata to this size.
+/// The maximum length of the header. gRPC clients commonly limit all metadata to this size.
 const BYTES_MAX: usize = 8 << 10;
-/// No user has a longer name.
+/// The maximum length of a valid user name.
 const USER_BYTES_MAX: usize = 254;
 
 /// Credentials that have not been checked yet.
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schemes_are_told_apart_and_nonsense_is_nothing() {
+    fn parses_basic_and_bearer_and_rejects_malformed_headers() {
         // ann:p:w
         let basic = Credentials::parse(b"basic YW5uOnA6dw==");
         assert!(basic == Some(Credentials::Password { user: "ann".to_owned(), password: b"p:w".to_vec() }));

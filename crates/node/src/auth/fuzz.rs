@@ -1,10 +1,10 @@
-//! Fuzz targets of what callers prove themselves with: see docs/fuzzing.md.
+//! Fuzz targets for the parsers of credentials, tokens, keys and password hashes. See docs/development/fuzzing.md.
 
-use super::access::Access;
-use super::caller::{Caller, Known, Proof};
+use super::access::AccessControl;
+use super::caller::{AuthenticatedUser, Caller, Proof};
 use super::credentials::Credentials;
-use super::password::{hash, is_of};
-use super::token::{keys_of, signed_by};
+use super::password::{hash, matches_hash};
+use super::token::{parse_jwks, verify_signature};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use quorate_fuzz::{Source, peak_bytes, run};
@@ -14,8 +14,8 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::json;
 use std::sync::{Arc, LazyLock};
 
-/// What a header may cost that is a few hundred bytes long.
-const HEADER_BYTES: usize = 64 << 10;
+/// The most memory that parsing a header of a few hundred bytes may allocate.
+const PARSE_MEMORY_MAX: usize = 64 << 10;
 
 #[test]
 fn fuzz_credentials() {
@@ -24,11 +24,11 @@ fn fuzz_credentials() {
         let encoded = STANDARD.encode([user.as_bytes(), b":", &password].concat());
         let mut header = format!("Basic {encoded}").into_bytes();
         assert!(Credentials::parse(&header) == Some(Credentials::Password { user, password }));
-        seen.valid();
+        seen.count_valid();
         source.damage(&mut header);
         let (read, peak) = peak_bytes(|| Credentials::parse(&header));
-        assert!(peak <= HEADER_BYTES, "{peak} bytes");
-        seen.damaged(read.is_some());
+        assert!(peak <= PARSE_MEMORY_MAX, "{peak} bytes");
+        seen.count_damaged(read.is_some());
     });
 }
 
@@ -45,7 +45,7 @@ impl Issuer {
         json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": x, "kid": "1", "use": "sig" }] }).to_string()
     }
 
-    /// A token of any header and payload: the signature is good.
+    /// Makes a token with a valid signature from any header and payload.
     fn sign(&self, header: &[u8], payload: &[u8]) -> String {
         let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(payload));
         let signature = URL_SAFE_NO_PAD.encode(self.0.sign(message.as_bytes()).as_ref());
@@ -53,11 +53,11 @@ impl Issuer {
     }
 }
 
-/// What an issuer signed is checked, whatever it is; what it did not sign is not even read.
+/// Claims are validated even if the signature is valid. A payload without a valid signature is never parsed.
 #[test]
 fn fuzz_token() {
     let issuer = Issuer::new();
-    let keys = keys_of(issuer.jwks().as_bytes()).unwrap();
+    let keys = parse_jwks(issuer.jwks().as_bytes()).unwrap();
     run!(|source, seen| {
         let mut header = json!({ "alg": "EdDSA", "kid": "1" }).to_string().into_bytes();
         let (sub, exp) = (source.text(), source.number());
@@ -68,8 +68,8 @@ fn fuzz_token() {
         }
         let mut payload = claims.to_string().into_bytes();
         let token = issuer.sign(&header, &payload);
-        assert!(signed_by(&keys, &token).is_ok());
-        seen.valid();
+        assert!(verify_signature(&keys, &token).is_ok());
+        seen.count_valid();
         let choice = source.byte() % 3;
         match choice {
             0 => source.damage(&mut payload),
@@ -82,12 +82,13 @@ fn fuzz_token() {
         }
         let token = String::from_utf8_lossy(&token);
         let now = source.number();
-        let (read, peak) =
-            peak_bytes(|| signed_by(&keys, &token).and_then(|claims| claims.check("idp", "quorate", now)));
-        assert!(peak <= HEADER_BYTES, "{peak} bytes");
-        seen.damaged(read.is_ok());
+        let (read, peak) = peak_bytes(|| {
+            verify_signature(&keys, &token).and_then(|claims| claims.check("idp", "quorate", now))
+        });
+        assert!(peak <= PARSE_MEMORY_MAX, "{peak} bytes");
+        seen.count_damaged(read.is_ok());
         if let Ok(read) = read {
-            assert!(read.until > now && read.roles.is_none_or(|roles| roles.len() <= 32));
+            assert!(read.expires_at > now && read.roles.is_none_or(|roles| roles.len() <= 32));
         }
     });
 }
@@ -106,38 +107,38 @@ fn fuzz_jwks() {
     let token = issuer.sign(br#"{"alg":"EdDSA"}"#, br#"{"sub":"ann","exp":9}"#);
     run!(|source, seen| {
         let mut jwks = if source.flip() { issuer.jwks() } else { several.clone() }.into_bytes();
-        assert!(!keys_of(&jwks).unwrap().is_empty());
-        seen.valid();
+        assert!(!parse_jwks(&jwks).unwrap().is_empty());
+        seen.count_valid();
         source.damage(&mut jwks);
-        let (keys, peak) = peak_bytes(|| keys_of(&jwks));
-        assert!(peak <= HEADER_BYTES, "{peak} bytes");
-        seen.damaged(keys.is_ok());
+        let (keys, peak) = peak_bytes(|| parse_jwks(&jwks));
+        assert!(peak <= PARSE_MEMORY_MAX, "{peak} bytes");
+        seen.count_damaged(keys.is_ok());
         if let Ok(keys) = keys {
-            // Keys that are none sign nothing.
-            let _ = signed_by(&keys, &token);
+            // Verifying with malformed keys must not panic.
+            let _ = verify_signature(&keys, &token);
         }
     });
 }
 
-struct Still;
+struct FixedClockAndEntropy;
 
-impl Clock for Still {
+impl Clock for FixedClockAndEntropy {
     fn now(&self) -> Millis {
         Millis::new(1)
     }
 }
 
-impl Entropy for Still {
+impl Entropy for FixedClockAndEntropy {
     fn next_u64(&self) -> u64 {
         1
     }
 }
 
-/// What another node says of a caller, in the header of a call that it passes on.
+/// Fuzzes the header in which one node forwards a caller's identity to another.
 #[test]
 fn fuzz_passed_caller() {
     run!(|source, seen| {
-        let access = Access::new(None, Arc::new(Still), Arc::new(Still));
+        let access = AccessControl::new(None, Arc::new(FixedClockAndEntropy), Arc::new(FixedClockAndEntropy));
         let proof = match source.flip() {
             true => Proof::Certificate,
             false => {
@@ -146,26 +147,26 @@ fn fuzz_passed_caller() {
             }
         };
         let remote = source.flip().then(|| ([127, 0, 0, source.byte()], u16::from(source.byte())).into());
-        let known = Known { user: source.text(), remote, proof, access: access.clone() };
+        let known = AuthenticatedUser { user: source.text(), remote, proof, access: access.clone() };
         let user = known.user.clone();
-        let header = Caller::Known(Arc::new(known)).passed_on().unwrap();
-        assert_eq!(access.passed(header.as_bytes()).user(), Some(&*user));
-        seen.valid();
+        let header = Caller::User(Arc::new(known)).to_header().unwrap();
+        assert_eq!(access.caller_from_header(header.as_bytes()).user(), Some(&*user));
+        seen.count_valid();
         let mut json = STANDARD.decode(header.as_bytes()).unwrap();
         source.damage(&mut json);
         let mut header = STANDARD.encode(&json).into_bytes();
         if source.one_in(4) {
             source.damage(&mut header);
         }
-        let (read, peak) = peak_bytes(|| access.passed(&header));
-        assert!(peak <= HEADER_BYTES, "{peak} bytes");
-        seen.damaged(read.user().is_some());
+        let (read, peak) = peak_bytes(|| access.caller_from_header(&header));
+        assert!(peak <= PARSE_MEMORY_MAX, "{peak} bytes");
+        seen.count_damaged(read.user().is_some());
     });
 }
 
 static HASH: LazyLock<String> = LazyLock::new(|| hash(b"correct horse", [7; 16], &mut Vec::new()).unwrap());
 
-fn phc(source: &mut Source<'_>) -> String {
+fn mutated_hash(source: &mut Source<'_>) -> String {
     let good = &*HASH;
     let mut bytes = good.clone().into_bytes();
     match source.byte() % 4 {
@@ -179,14 +180,15 @@ fn phc(source: &mut Source<'_>) -> String {
     }
 }
 
-/// A hash says itself what comparing costs: it must not cost more than those that are made here.
+/// A stored hash contains its own cost parameters. Verifying it must not use more memory than a hash that the node
+/// created.
 #[test]
 fn fuzz_password_hash() {
     run!(|source, seen| {
-        let hash = phc(source);
-        seen.valid();
-        let (same, peak) = peak_bytes(|| is_of(b"correct horse", &hash, &mut Vec::new()));
+        let hash = mutated_hash(source);
+        seen.count_valid();
+        let (same, peak) = peak_bytes(|| matches_hash(b"correct horse", &hash, &mut Vec::new()));
         assert!(peak <= 20 << 20, "{peak} bytes for {hash}");
-        seen.damaged(same);
+        seen.count_damaged(same);
     });
 }

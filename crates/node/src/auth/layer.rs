@@ -1,8 +1,8 @@
-//! Identifies the caller before any service sees the call.
+//! A tower layer that identifies the caller before any service sees the call.
 
-use super::access::Access;
+use super::access::AccessControl;
 use super::caller::Caller;
-use super::passed::PASSED;
+use super::forwarded_identity::CALLER_HEADER;
 use quorate_wire::status_of;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::{BoxFuture, Context, Poll, Service, http};
@@ -18,18 +18,18 @@ pub(crate) fn is_health_check(path: &str) -> bool {
 #[derive(Clone)]
 pub(crate) struct AuthLayer {
     /// `None` if authentication is off.
-    access: Option<Access>,
+    access: Option<AccessControl>,
     is_peer_port: bool,
 }
 
 impl AuthLayer {
-    /// For the client port, where each call carries its credentials.
-    pub(crate) fn of_clients(access: Option<Access>) -> Self {
+    /// Creates the layer for the client port, where each call carries its credentials.
+    pub(crate) fn for_clients(access: Option<AccessControl>) -> Self {
         Self { access, is_peer_port: false }
     }
 
-    /// For the peer port, where the calling node names the caller in the header [`PASSED`].
-    pub(crate) fn of_peers(access: Option<Access>) -> Self {
+    /// Creates the layer for the peer port, where the calling node names the caller in the header [`CALLER_HEADER`].
+    pub(crate) fn for_peers(access: Option<AccessControl>) -> Self {
         Self { access, is_peer_port: true }
     }
 }
@@ -65,13 +65,13 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        let passed = request.headers_mut().remove(PASSED);
+        let caller_header = request.headers_mut().remove(CALLER_HEADER);
         let caller = match &self.layer.access {
             None => Caller::Unrestricted,
             Some(access) if self.layer.is_peer_port => {
-                passed.map_or(Caller::Nobody, |header| access.passed(header.as_bytes()))
+                caller_header.map_or(Caller::Anonymous, |header| access.caller_from_header(header.as_bytes()))
             }
-            Some(_) if is_health_check(request.uri().path()) => Caller::Nobody,
+            Some(_) if is_health_check(request.uri().path()) => Caller::Anonymous,
             Some(access) => {
                 // The service that was polled ready serves this call. Its clone serves the next one.
                 let next = self.inner.clone();
@@ -85,7 +85,7 @@ where
 }
 
 async fn authenticate_and_call<S, B>(
-    access: Access,
+    access: AccessControl,
     mut service: S,
     mut request: http::Request<B>,
 ) -> Result<S::Response, S::Error>

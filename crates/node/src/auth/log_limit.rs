@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Far more than people and misconfigured clients cause.
+/// Far more than mistyped passwords and misconfigured clients normally cause.
 const LINES_PER_SECOND: u64 = 20;
 
 /// Limits the rate of one kind of log line.

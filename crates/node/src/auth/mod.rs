@@ -8,24 +8,24 @@ mod access;
 #[cfg(test)]
 mod access_tests;
 mod caller;
+mod credential_cache;
 mod credentials;
+mod forwarded_identity;
 #[cfg(test)]
 mod fuzz;
 mod layer;
 mod log_limit;
-mod passed;
 mod password;
 mod queues;
 mod token;
-mod verified;
 mod view;
 
-pub(crate) use access::Access;
-pub(crate) use caller::{Caller, Checked, Need};
+pub(crate) use access::AccessControl;
+pub(crate) use caller::{CachedCaller, Caller, Requirement};
+pub(crate) use credential_cache::LastLogin;
+pub(crate) use forwarded_identity::{AsNode, CALLER_HEADER};
 pub(crate) use layer::{AuthLayer, Authenticated, is_health_check};
 pub(crate) use log_limit::LogLimit;
-pub(crate) use passed::{AsNode, PASSED};
 pub(crate) use password::Passwords;
 pub use token::{TokenKeys, TokenKeysError};
-pub(crate) use verified::LastLogin;
-pub(crate) use view::{View, namespace_or_default};
+pub(crate) use view::{AccessView, namespace_or_default};

@@ -1,6 +1,6 @@
 //! Hashes and checks passwords. This happens outside the state machine, which cannot draw a random salt.
 
-use super::queues::Queues;
+use super::queues::KeyedQueues;
 use argon2::password_hash::phc;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use quorate_machine::PasswordHash;
@@ -19,7 +19,7 @@ const BYTES_MIN: usize = 8;
 /// A longer password is probably the wrong file.
 const BYTES_MAX: usize = 1_024;
 
-/// Hashes that are computed at a time. Each takes a core and 19 MiB.
+/// The maximum number of hashes computed concurrently. Each takes a core and 19 MiB.
 const CONCURRENT_HASHES_MAX: usize = 2;
 
 /// Computes password hashes, a few at a time. Source addresses take turns, so one cannot lock out the others. Cheap to clone.
@@ -27,8 +27,8 @@ const CONCURRENT_HASHES_MAX: usize = 2;
 pub(crate) struct Passwords(Arc<Inner>);
 
 struct Inner {
-    workers: Arc<Semaphore>,
-    sources: Queues<Option<IpAddr>>,
+    permits: Arc<Semaphore>,
+    sources: KeyedQueues<Option<IpAddr>>,
     /// The working memory of finished hashes, at most one per worker.
     spare_memory: Mutex<Vec<Memory>>,
     entropy: Arc<dyn Entropy>,
@@ -37,49 +37,55 @@ struct Inner {
 impl Passwords {
     /// `entropy` provides the salts.
     pub(crate) fn new(entropy: Arc<dyn Entropy>) -> Self {
-        let workers = Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX));
-        Self(Arc::new(Inner { workers, sources: Queues::new(), spare_memory: Mutex::default(), entropy }))
+        let permits = Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX));
+        Self(Arc::new(Inner {
+            permits,
+            sources: KeyedQueues::new(),
+            spare_memory: Mutex::default(),
+            entropy,
+        }))
     }
 
     /// Waits until a hash may be computed for a client at `source`.
     ///
     /// # Errors
     /// `UNAVAILABLE` if the node is stopping.
-    pub(super) async fn worker(&self, source: Option<IpAddr>) -> Result<Worker, Refusal> {
-        let turn = self.0.sources.turn(source).await;
-        let permit = Arc::clone(&self.0.workers).acquire_owned().await.map_err(|_| stopping())?;
-        Ok(Worker { passwords: self.clone(), _turn: turn, _permit: permit })
+    pub(super) async fn acquire_permit(&self, source: Option<IpAddr>) -> Result<HashPermit, Refusal> {
+        let turn = self.0.sources.wait_turn(source).await;
+        let permit = Arc::clone(&self.0.permits).acquire_owned().await.map_err(|_| stopping())?;
+        Ok(HashPermit { passwords: self.clone(), _turn: turn, _permit: permit })
     }
 
     /// Hashes a new password with a new salt. All new passwords share one turn.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the password is too short or too long.
-    pub(crate) async fn hash_of_new(&self, password: &str) -> Result<PasswordHash, Refusal> {
+    pub(crate) async fn hash_new_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
         if !(BYTES_MIN..=BYTES_MAX).contains(&password.len()) {
             let text =
                 format!("the password has {} bytes; it must have {BYTES_MIN} to {BYTES_MAX}", password.len());
-            return Err(Refusal::new(Reason::InvalidArgument, text));
+            return Err(Refusal::invalid(text));
         }
         let [low, high] = [self.0.entropy.next_u64(), self.0.entropy.next_u64()].map(u128::from);
         let salt = (low | (high << 64)).to_le_bytes();
         let password = password.as_bytes().to_vec();
-        let hashed = self.worker(None).await?.run(move |memory| hash(&password, salt, memory)).await?;
-        let failed = || Refusal::new(Reason::Unavailable, "the password was not hashed: try again");
+        let hashed =
+            self.acquire_permit(None).await?.run(move |memory| hash(&password, salt, memory)).await?;
+        let failed = || Refusal::new(Reason::Unavailable, "hashing the password failed: try again");
         hashed.map(PasswordHash).ok_or_else(failed)
     }
 }
 
-/// The right to compute one hash.
-pub(super) struct Worker {
+/// A permit to compute one hash.
+pub(super) struct HashPermit {
     passwords: Passwords,
     _turn: OwnedMutexGuard<()>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Worker {
-    /// Whether a password matches a hash. Without a hash the answer is no and takes as long, so that the time does not reveal which
-    /// users exist.
+impl HashPermit {
+    /// Returns whether a password matches a hash. With no hash (an unknown user) it returns `false` after the same
+    /// amount of work, so that timing does not reveal which users exist.
     ///
     /// # Errors
     /// `UNAVAILABLE` if the node is stopping.
@@ -87,7 +93,7 @@ impl Worker {
         let compare = move |memory: &mut Memory| {
             let known = hash.is_some();
             let hash = hash.map_or_else(|| dummy_hash(memory), |PasswordHash(hash)| hash);
-            known & is_of(&password, &hash, memory)
+            known & matches_hash(&password, &hash, memory)
         };
         self.run(compare).await
     }
@@ -97,9 +103,9 @@ impl Worker {
         work: impl FnOnce(&mut Memory) -> T + Send + 'static,
     ) -> Result<T, Refusal> {
         let done = tokio::task::spawn_blocking(move || {
-            // The work continues if the caller disconnects, so the work holds the worker.
-            let worker = self;
-            let spare = || worker.passwords.0.spare_memory.lock().unwrap_or_else(PoisonError::into_inner);
+            // The hash continues if the caller disconnects, so the blocking task must own the permit.
+            let permit = self;
+            let spare = || permit.passwords.0.spare_memory.lock().unwrap_or_else(PoisonError::into_inner);
             let mut memory = spare().pop().unwrap_or_default();
             let result = work(&mut memory);
             spare().push(memory);
@@ -123,18 +129,18 @@ fn argon2id(password: &[u8], salt: &[u8], params: Params, memory: &mut Memory) -
     let mut output = [0; Params::DEFAULT_OUTPUT_LEN];
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
     let hashed = argon2.hash_password_into_with_memory(password, salt, &mut output, &mut *memory);
-    // The first blocks would allow testing passwords cheaply.
+    // Wipe the memory: the first blocks would let an attacker test passwords cheaply.
     memory.fill(Block::default());
     hashed.ok().and_then(|()| phc::Output::new(&output).ok())
 }
 
 /// Whether a password matches a hash in the PHC format.
-pub(super) fn is_of(password: &[u8], hash: &str, memory: &mut Memory) -> bool {
+pub(super) fn matches_hash(password: &[u8], hash: &str, memory: &mut Memory) -> bool {
     let Ok(hash) = phc::PasswordHash::new(hash) else { return false };
     let (Ok(params), Some(salt), Some(expected)) = (Params::try_from(&hash), &hash.salt, hash.hash) else {
         return false;
     };
-    // The parameters come from the hash, and may not cost more than our own.
+    // The parameters come from the stored hash. Reject any that cost more than our own.
     let is_affordable =
         params.m_cost() <= MEMORY_KIB && params.t_cost() <= PASSES && params.p_cost() <= LANES;
     // Comparing two outputs takes constant time.
@@ -180,40 +186,51 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_password_of_the_hash_is_right() {
+    async fn only_the_hashed_password_verifies() {
         let passwords = passwords();
-        let hashed = passwords.hash_of_new("correct horse").await.unwrap();
+        let hashed = passwords.hash_new_password("correct horse").await.unwrap();
         assert!(hashed.0.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{}", hashed.0);
-        assert_ne!(passwords.hash_of_new("correct horse").await, Ok(hashed.clone()), "each has its own salt");
-        let is = async |password: &str, hash: Option<PasswordHash>| {
-            passwords.worker(None).await?.verify(password.into(), hash).await
+        assert_ne!(
+            passwords.hash_new_password("correct horse").await,
+            Ok(hashed.clone()),
+            "salts must differ"
+        );
+        let verify = async |password: &str, hash: Option<PasswordHash>| {
+            passwords.acquire_permit(None).await?.verify(password.into(), hash).await
         };
-        assert_eq!(is("correct horse", Some(hashed.clone())).await, Ok(true));
-        assert_eq!(is("correct horsf", Some(hashed)).await, Ok(false));
-        assert_eq!(is("correct horse", None).await, Ok(false));
-        assert_eq!(is("nobody", None).await, Ok(false));
-        assert_eq!(is("x", Some(PasswordHash("nonsense".to_owned()))).await, Ok(false));
-        assert_eq!(passwords.hash_of_new("short").await.map_err(|r| r.reason), Err(Reason::InvalidArgument));
+        assert_eq!(verify("correct horse", Some(hashed.clone())).await, Ok(true));
+        assert_eq!(verify("correct horsf", Some(hashed)).await, Ok(false));
+        assert_eq!(verify("correct horse", None).await, Ok(false));
+        assert_eq!(verify("nobody", None).await, Ok(false));
+        assert_eq!(verify("x", Some(PasswordHash("nonsense".to_owned()))).await, Ok(false));
+        assert_eq!(
+            passwords.hash_new_password("short").await.map_err(|r| r.reason),
+            Err(Reason::InvalidArgument)
+        );
     }
 
     #[tokio::test]
     async fn later_hashes_reuse_the_memory_of_earlier_ones() {
         let passwords = passwords();
-        let PasswordHash(hashed) = passwords.hash_of_new("correct horse").await.unwrap();
-        let check = move |memory: &mut Memory| peak_bytes(|| is_of(b"correct horse", &hashed, memory));
-        let (matches, allocated) = passwords.worker(None).await.unwrap().run(check).await.unwrap();
+        let PasswordHash(hashed) = passwords.hash_new_password("correct horse").await.unwrap();
+        let check = move |memory: &mut Memory| peak_bytes(|| matches_hash(b"correct horse", &hashed, memory));
+        let (matches, allocated) = passwords.acquire_permit(None).await.unwrap().run(check).await.unwrap();
         assert!(matches && allocated < 64 << 10, "{allocated} bytes");
     }
 
     #[test]
-    fn a_hash_that_asks_for_more_than_ours_do_is_of_no_password() {
-        let of = |memory_kib, passes, lanes| {
+    fn hash_with_excessive_cost_never_matches() {
+        let matches_with = |memory_kib, passes, lanes| {
             let params = Params::new(memory_kib, passes, lanes, None).unwrap();
             let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
             let hash = argon2.hash_password_with_salt(b"correct horse", &[7; 16]).unwrap().to_string();
-            is_of(b"correct horse", &hash, &mut Memory::new())
+            matches_hash(b"correct horse", &hash, &mut Memory::new())
         };
-        assert!(of(MEMORY_KIB, PASSES, LANES) && of(64, 1, 1));
-        assert!(!of(MEMORY_KIB + 1, PASSES, LANES) && !of(64, PASSES + 1, 1) && !of(64, 1, LANES + 1));
+        assert!(matches_with(MEMORY_KIB, PASSES, LANES) && matches_with(64, 1, 1));
+        assert!(
+            !matches_with(MEMORY_KIB + 1, PASSES, LANES)
+                && !matches_with(64, PASSES + 1, 1)
+                && !matches_with(64, 1, LANES + 1)
+        );
     }
 }

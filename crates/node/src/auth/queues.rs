@@ -1,4 +1,4 @@
-//! One waiting queue per key.
+//! Fair queueing: one FIFO queue of waiting callers per key.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -7,15 +7,15 @@ use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 /// Lets callers with the same key proceed one at a time, in the order of their arrival.
 ///
 /// In front of a shared resource this gives each key an equal share: however many callers a key has, only one of them competes.
-pub(super) struct Queues<K>(Mutex<BTreeMap<K, Weak<Queue<()>>>>);
+pub(super) struct KeyedQueues<K>(Mutex<BTreeMap<K, Weak<Queue<()>>>>);
 
-impl<K: Ord> Queues<K> {
+impl<K: Ord> KeyedQueues<K> {
     pub(super) fn new() -> Self {
         Self(Mutex::default())
     }
 
     /// Waits until earlier callers with this key have dropped their guards.
-    pub(super) async fn turn(&self, key: K) -> OwnedMutexGuard<()> {
+    pub(super) async fn wait_turn(&self, key: K) -> OwnedMutexGuard<()> {
         self.queue(key).lock_owned().await
     }
 

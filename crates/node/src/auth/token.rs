@@ -1,7 +1,8 @@
-//! Tokens: JSON Web Tokens (RFC 7519) that somebody else issued, checked against the issuer's public keys (RFC 7517).
+//! Verifies JSON Web Tokens (RFC 7519) from an external issuer against the issuer's public keys, a JWKS file (RFC
+//! 7517).
 //!
-//! Which algorithm is right is said by the key, never by the token: `none` and keys used for another algorithm are impossible.
-//! Taken are EdDSA with Ed25519 (RFC 8037), ES256 and RS256 (RFC 7518).
+//! The key determines the algorithm, never the token. This rules out `alg: none` and the use of a key with the wrong
+//! algorithm. Supported are EdDSA with Ed25519 (RFC 8037), ES256 and RS256 (RFC 7518).
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,69 +17,70 @@ use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use thiserror::Error;
 
-/// The file is looked at so often.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The issuer's clock may be ahead by so many seconds. One that is behind makes tokens end late by its own fault.
-const AHEAD_MAX_S: u64 = 60;
-/// Roles that a token may name.
+/// How often the JWKS file is read again.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// How many seconds the issuer's clock may be ahead of ours when `nbf` is checked. There is no such tolerance for
+/// `exp`.
+const CLOCK_SKEW_MAX_S: u64 = 60;
+/// The maximum number of roles taken from a token. Further roles are ignored.
 const ROLES_MAX: usize = 32;
 
-/// Keys that cannot be used.
+/// Why the JWKS file cannot be used.
 #[derive(Debug, Error)]
 pub enum TokenKeysError {
     /// The file cannot be read.
     #[error("cannot read {path}: {source}", path = path.display())]
     Unreadable {
-        /// Which file.
+        /// The path of the JWKS file.
         path: PathBuf,
-        /// The system's reason.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// It is no set of keys.
-    #[error("{path} is no JWKS: {source}", path = path.display())]
+    /// The file is not a valid JWKS.
+    #[error("{path} is not a valid JWKS: {source}", path = path.display())]
     Format {
-        /// Which file.
+        /// The path of the JWKS file.
         path: PathBuf,
-        /// What the parser says.
+        /// The parser's error.
         source: serde_json::Error,
     },
-    /// It has none that this program understands.
+    /// The file has no key for a supported algorithm.
     #[error("{path} has no key for EdDSA, ES256 or RS256", path = path.display())]
     NoKey {
-        /// Which file.
+        /// The path of the JWKS file.
         path: PathBuf,
     },
 }
 
-/// Why a token is not good. Told to the operator's log, not to who came with it.
+/// Why a token was rejected. The reason is logged, but not returned to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(super) enum TokenError {
-    #[error("it is no token")]
+    #[error("the token is malformed")]
     Format,
-    #[error("none of the keys signed it")]
-    Foreign,
-    #[error("it is over")]
-    Over,
-    #[error("it does not count yet")]
-    Early,
-    #[error("somebody else issued it")]
+    #[error("the token is not signed by any configured key")]
+    BadSignature,
+    #[error("the token has expired (exp)")]
+    Expired,
+    #[error("the token is not valid yet (nbf)")]
+    NotYetValid,
+    #[error("the token has the wrong issuer (iss)")]
     Issuer,
-    #[error("it is for somebody else")]
+    #[error("the token has the wrong audience (aud)")]
     Audience,
-    #[error("its subject is not the name of a user")]
+    #[error("the token's subject (sub) is not a valid user name")]
     Subject,
 }
 
-/// Who a token is about.
+/// The verified claims of a token.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Claims {
     pub(super) user: String,
-    /// In seconds since 1970.
-    pub(super) until: u64,
+    /// The expiry, in seconds since 1970.
+    pub(super) expires_at: u64,
     pub(super) roles: Option<Vec<String>>,
 }
 
-/// The keys of whoever issues tokens, and what these must say. Clone handle.
+/// The issuer's public keys, and the issuer and audience that a token must name. Cheap to clone.
 #[derive(Clone)]
 pub struct TokenKeys(Arc<Inner>);
 
@@ -96,43 +98,45 @@ impl fmt::Debug for TokenKeys {
 }
 
 impl TokenKeys {
-    /// Reads a JWKS; it is read again when it changes. Needs a running tokio.
+    /// Reads a JWKS file and spawns a task that reloads it periodically. Must be called inside a Tokio runtime.
     ///
     /// # Errors
-    /// [`TokenKeysError`] names the file.
+    /// [`TokenKeysError`] if the file is unreadable or malformed, or has no supported key.
     pub fn new(path: &Path, issuer: String, audience: String) -> Result<Self, TokenKeysError> {
-        let keys = RwLock::new(read(path)?);
+        let keys = RwLock::new(read_keys(path)?);
         let keys = Self(Arc::new(Inner { path: path.to_owned(), issuer, audience, keys }));
-        tokio::spawn(follow(Arc::downgrade(&keys.0)));
+        tokio::spawn(reload_periodically(Arc::downgrade(&keys.0)));
         Ok(keys)
     }
 
+    /// Verifies a token's signature and claims. `now_s` is the current time in seconds since 1970.
+    ///
     /// # Errors
-    /// [`TokenError`].
+    /// [`TokenError`] names the check that failed.
     pub(super) fn verify(&self, token: &str, now_s: u64) -> Result<Claims, TokenError> {
         let keys = self.0.keys.read().unwrap_or_else(PoisonError::into_inner);
-        let claims = signed_by(&keys, token)?;
+        let claims = verify_signature(&keys, token)?;
         claims.check(&self.0.issuer, &self.0.audience, now_s)
     }
 }
 
-async fn follow(of: Weak<Inner>) {
+async fn reload_periodically(weak: Weak<Inner>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let Some(inner) = of.upgrade() else { return };
-        let looked = tokio::task::spawn_blocking(move || match read(&inner.path) {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let Some(inner) = weak.upgrade() else { return };
+        let reload = tokio::task::spawn_blocking(move || match read_keys(&inner.path) {
             Ok(keys) => {
-                let mut known = inner.keys.write().unwrap_or_else(PoisonError::into_inner);
-                if *known != keys {
-                    tracing::info!(path = %inner.path.display(), "new keys of tokens count from here on");
-                    *known = keys;
+                let mut current = inner.keys.write().unwrap_or_else(PoisonError::into_inner);
+                if *current != keys {
+                    tracing::info!(path = %inner.path.display(), "reloaded the token keys");
+                    *current = keys;
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "the keys of tokens are not read anew: the former ones stay")
+                tracing::warn!(%error, "cannot reload the token keys; keeping the previous keys")
             }
         });
-        if looked.await.is_err() {
+        if reload.await.is_err() {
             return;
         }
     }
@@ -147,7 +151,7 @@ pub(super) struct Key {
 #[derive(Debug, PartialEq, Eq)]
 enum Kind {
     Ed25519(Vec<u8>),
-    /// The point, uncompressed.
+    /// The public key as an uncompressed curve point.
     P256(Vec<u8>),
     Rsa {
         n: Vec<u8>,
@@ -174,7 +178,7 @@ struct Jwk {
 }
 
 impl Jwk {
-    /// `None`: one of a kind that is not taken, or for something else than signatures.
+    /// Returns `None` if the key type is unsupported or the key is not meant for signatures.
     fn key(&self) -> Option<Key> {
         if self.usage.as_deref().is_some_and(|usage| usage != "sig") {
             return None;
@@ -193,15 +197,16 @@ impl Jwk {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<Key>, TokenKeysError> {
+fn read_keys(path: &Path) -> Result<Vec<Key>, TokenKeysError> {
     let bytes =
         std::fs::read(path).map_err(|source| TokenKeysError::Unreadable { path: path.to_owned(), source })?;
-    let keys = keys_of(&bytes).map_err(|source| TokenKeysError::Format { path: path.to_owned(), source })?;
+    let keys =
+        parse_jwks(&bytes).map_err(|source| TokenKeysError::Format { path: path.to_owned(), source })?;
     if keys.is_empty() { Err(TokenKeysError::NoKey { path: path.to_owned() }) } else { Ok(keys) }
 }
 
-/// Those of a JWKS that are understood.
-pub(super) fn keys_of(jwks: &[u8]) -> Result<Vec<Key>, serde_json::Error> {
+/// Parses a JWKS and returns its supported keys.
+pub(super) fn parse_jwks(jwks: &[u8]) -> Result<Vec<Key>, serde_json::Error> {
     let jwks: Jwks = serde_json::from_slice(jwks)?;
     Ok(jwks.keys.iter().filter_map(Jwk::key).collect())
 }
@@ -215,7 +220,7 @@ impl Kind {
         }
     }
 
-    fn signed(&self, message: &[u8], signature: &[u8]) -> bool {
+    fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Ed25519(key) => UnparsedPublicKey::new(&ED25519, key).verify(message, signature).is_ok(),
             Self::P256(key) => {
@@ -233,7 +238,7 @@ impl Kind {
 struct Header {
     alg: String,
     kid: Option<String>,
-    /// Extensions that must be understood (RFC 7515 §4.1.11): none is.
+    /// Extensions that the verifier must understand (RFC 7515 §4.1.11). We support none, so such a token is rejected.
     crit: Option<serde_json::Value>,
 }
 
@@ -254,8 +259,8 @@ enum Audience {
     Many(Vec<String>),
 }
 
-/// What the token says, if one of the keys signed it.
-pub(super) fn signed_by(keys: &[Key], token: &str) -> Result<Payload, TokenError> {
+/// Returns the token's payload if one of the keys signed it. Does not validate the claims.
+pub(super) fn verify_signature(keys: &[Key], token: &str) -> Result<Payload, TokenError> {
     let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Format)?;
     let (header, payload) = message.split_once('.').ok_or(TokenError::Format)?;
     let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Format);
@@ -264,39 +269,39 @@ pub(super) fn signed_by(keys: &[Key], token: &str) -> Result<Payload, TokenError
     if header.crit.is_some() {
         return Err(TokenError::Format);
     }
-    let is_meant = |key: &&Key| {
-        let same = key.id.is_none() || header.kid.is_none() || key.id == header.kid;
-        same && key.kind.algorithm() == header.alg
+    let is_candidate = |key: &&Key| {
+        let id_matches = key.id.is_none() || header.kid.is_none() || key.id == header.kid;
+        id_matches && key.kind.algorithm() == header.alg
     };
-    if !keys.iter().filter(is_meant).any(|key| key.kind.signed(message.as_bytes(), &signature)) {
-        return Err(TokenError::Foreign);
+    if !keys.iter().filter(is_candidate).any(|key| key.kind.verifies(message.as_bytes(), &signature)) {
+        return Err(TokenError::BadSignature);
     }
-    // Only now is it read.
+    // Parse the payload only after its signature is verified.
     serde_json::from_slice(&payload).map_err(|_| TokenError::Format)
 }
 
 impl Payload {
     pub(super) fn check(self, issuer: &str, audience: &str, now_s: u64) -> Result<Claims, TokenError> {
-        let is_for = match &self.aud {
+        let audience_matches = match &self.aud {
             None => false,
             Some(Audience::One(one)) => one == audience,
             Some(Audience::Many(many)) => many.iter().any(|one| one == audience),
         };
         if self.exp <= now_s {
-            return Err(TokenError::Over);
+            return Err(TokenError::Expired);
         }
-        if self.nbf.is_some_and(|from| from > now_s + AHEAD_MAX_S) {
-            return Err(TokenError::Early);
+        if self.nbf.is_some_and(|from| from > now_s + CLOCK_SKEW_MAX_S) {
+            return Err(TokenError::NotYetValid);
         }
         if self.iss.as_deref() != Some(issuer) {
             return Err(TokenError::Issuer);
         }
-        if !is_for {
+        if !audience_matches {
             return Err(TokenError::Audience);
         }
         let user = UserName::parse(&self.sub).map_err(|_| TokenError::Subject)?.to_string();
         let roles = self.roles.map(|roles| roles.into_iter().take(ROLES_MAX).collect());
-        Ok(Claims { user, until: self.exp, roles })
+        Ok(Claims { user, expires_at: self.exp, roles })
     }
 }
 

@@ -1,6 +1,6 @@
-//! Users and roles as a node has them in memory.
+//! A node's in-memory copy of the users and roles, and the evaluation of their grants.
 
-use super::caller::Need;
+use super::caller::Requirement;
 use quorate_machine::{Grant, PasswordHash, System};
 use quorate_types::{Permission, RoleName};
 use std::collections::BTreeMap;
@@ -13,15 +13,15 @@ pub(super) struct User {
     pub(super) roles: Arc<[String]>,
 }
 
-/// All of them, as of some entry of group 0.
+/// All users and roles, as of one log entry of group 0.
 #[derive(Debug, Default)]
-pub(crate) struct View {
+pub(crate) struct AccessView {
     pub(super) users: BTreeMap<String, User>,
     roles: BTreeMap<String, Vec<Grant>>,
 }
 
-impl View {
-    pub(crate) fn of(system: &System) -> Self {
+impl AccessView {
+    pub(crate) fn from_system(system: &System) -> Self {
         let users = system.users().into_iter().map(|user| {
             let roles = user.roles.iter().map(ToString::to_string).collect();
             (user.name.to_string(), User { password: user.password, roles })
@@ -30,48 +30,48 @@ impl View {
         Self { users: users.collect(), roles: roles.collect() }
     }
 
-    /// Whether one of these roles permits it.
-    pub(super) fn permits(&self, roles: &[String], need: Need<'_>) -> bool {
+    /// Returns whether one of `roles` has a grant that meets the requirement. The built-in admin role meets all.
+    pub(super) fn permits(&self, roles: &[String], required: Requirement<'_>) -> bool {
         roles.iter().any(|role| {
             let grants = || self.roles.get(role).into_iter().flatten();
-            role == RoleName::ADMIN || grants().any(|grant| need.is_met_by(grant))
+            role == RoleName::ADMIN || grants().any(|grant| required.is_met_by(grant))
         })
     }
 }
 
-impl Need<'_> {
+impl Requirement<'_> {
     fn is_met_by(self, grant: &Grant) -> bool {
         match self {
-            Self::Of(permission, namespace, name) => {
+            Self::OnName(permission, namespace, name) => {
                 grant.permits(permission, namespace_or_default(namespace), name)
             }
-            Self::Somewhere(permission, namespace) => {
+            Self::OnSomeName(permission, namespace) => {
                 grant.permits_somewhere(permission, namespace_or_default(namespace))
             }
-            Self::AnyOf(namespace, name) => {
+            Self::AnyOnName(namespace, name) => {
                 Permission::ALL.iter().any(|p| grant.permits(*p, namespace_or_default(namespace), name))
             }
-            Self::AnySomewhere(namespace) => {
+            Self::AnyInNamespace(namespace) => {
                 Permission::ALL.iter().any(|p| grant.permits_somewhere(*p, namespace_or_default(namespace)))
             }
-            Self::Throughout(permission, namespace) => {
+            Self::OnAllNames(permission, namespace) => {
                 grant.permits_somewhere(permission, namespace_or_default(namespace))
                     && grant.names.as_str() == "#"
             }
-            Self::Everywhere(permission) => grant.permits_everywhere(permission),
+            Self::Global(permission) => grant.permits_everywhere(permission),
         }
     }
 }
 
-/// None is the one that needs no naming.
+/// Maps an empty namespace name to `default`.
 pub(crate) fn namespace_or_default(namespace: &str) -> &str {
     if namespace.is_empty() { quorate_types::NamespaceName::DEFAULT } else { namespace }
 }
 
 #[cfg(test)]
-impl View {
+impl AccessView {
     /// A user `name` with the role of the same name, which has these grants.
-    pub(super) fn with(name: &str, password: Option<PasswordHash>, grants: Vec<Grant>) -> Self {
+    pub(super) fn with_user(name: &str, password: Option<PasswordHash>, grants: Vec<Grant>) -> Self {
         let roles = [name.to_owned()].into();
         Self {
             users: BTreeMap::from([(name.to_owned(), User { password, roles })]),
@@ -94,21 +94,24 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_permits_what_it_names_and_nothing_else() {
+    fn grant_permits_only_matching_requests() {
         use Permission::{Administer, Configure, Publish};
         let grants = vec![grant(Publish, Some("default"), "orders.#"), grant(Configure, None, "#")];
-        let view = View::with("clerk", None, grants);
-        let may = |need| view.permits(&["clerk".to_owned()], need);
-        assert!(may(Need::Of(Publish, "", "orders.eu")));
-        assert!(may(Need::Of(Publish, "default", "orders")));
-        assert!(!may(Need::Of(Publish, "default", "bills")));
-        assert!(!may(Need::Of(Publish, "shop", "orders.eu")));
-        assert!(may(Need::Of(Configure, "shop", "bills")));
-        assert!(may(Need::Somewhere(Publish, "")) && !may(Need::Somewhere(Publish, "shop")));
-        assert!(may(Need::AnyOf("shop", "bills")) && may(Need::AnySomewhere("shop")));
-        assert!(may(Need::Throughout(Configure, "shop")) && !may(Need::Throughout(Publish, "default")));
-        assert!(!may(Need::Everywhere(Administer)) && may(Need::Everywhere(Configure)));
-        assert!(!view.permits(&["other".to_owned()], Need::AnySomewhere("shop")));
-        assert!(view.permits(&["admin".to_owned()], Need::Everywhere(Administer)));
+        let view = AccessView::with_user("clerk", None, grants);
+        let may = |required| view.permits(&["clerk".to_owned()], required);
+        assert!(may(Requirement::OnName(Publish, "", "orders.eu")));
+        assert!(may(Requirement::OnName(Publish, "default", "orders")));
+        assert!(!may(Requirement::OnName(Publish, "default", "bills")));
+        assert!(!may(Requirement::OnName(Publish, "shop", "orders.eu")));
+        assert!(may(Requirement::OnName(Configure, "shop", "bills")));
+        assert!(may(Requirement::OnSomeName(Publish, "")) && !may(Requirement::OnSomeName(Publish, "shop")));
+        assert!(may(Requirement::AnyOnName("shop", "bills")) && may(Requirement::AnyInNamespace("shop")));
+        assert!(
+            may(Requirement::OnAllNames(Configure, "shop"))
+                && !may(Requirement::OnAllNames(Publish, "default"))
+        );
+        assert!(!may(Requirement::Global(Administer)) && may(Requirement::Global(Configure)));
+        assert!(!view.permits(&["other".to_owned()], Requirement::AnyInNamespace("shop")));
+        assert!(view.permits(&["admin".to_owned()], Requirement::Global(Administer)));
     }
 }

@@ -1,12 +1,12 @@
-//! Whether a caller is waiting for this node to be drained.
+//! Tracks whether a caller is waiting for this node to be drained.
 //!
-//! The node says so in its report. When all nodes of a cluster are stopped together, each of them can then see that the others are
-//! waiting as well, and that there is no majority left to protect.
+//! The node includes this in its status report. When all nodes of a cluster are stopped together, each of them can then
+//! see that the others are waiting as well, and that there is no majority left to protect.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
-/// The beginning of `Node.unready` in the cluster's status while a caller is waiting for that node to be drained.
+/// The prefix of `Node.unready` in the cluster status while a caller is waiting for that node to be drained.
 pub const WAITING_TO_DRAIN: &str = "waiting to be drained";
 
 /// The time until which a caller counts as waiting.

@@ -5,15 +5,15 @@
 
 use quorate_machine::NodeRecord;
 use quorate_storage::{Disk, StorageError, file, has_data};
-use quorate_types::probe;
+use quorate_types::simulation;
 use quorate_types::{BootId, ClusterId, Entropy, Incarnation, Millis, NodeId, Voter};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
 
-/// The two copies, in the order in which they are written and read. Each is replaced atomically, and the second only after the
-/// first is durable: so the first copy that can be read is never the older one.
+/// The file names of the two copies, in the order in which they are written and read. Each is replaced atomically, and
+/// the second only after the first is durable. So the first readable copy is never the older one.
 pub(crate) const COPIES: [&str; 2] = ["identity", "identity.copy"];
 const VERSION: u32 = 1;
 
@@ -23,53 +23,54 @@ pub(crate) struct Identity {
     version: u32,
     /// The node that this directory belongs to.
     pub(crate) node: NodeId,
-    /// Drawn when the directory was created, and again when its data is set aside.
+    /// A random number, chosen when the directory is created and again when its damaged data is moved aside.
     pub(crate) incarnation: Incarnation,
-    /// The newest start, so that the next one is newer whatever the wall clock says.
+    /// The ID of the latest start. Stored so that the next start gets a higher one, even if the wall clock goes back.
     pub(crate) boot: BootId,
     /// The cluster, once it is known. Only `quorate cluster recover` changes it after that.
     pub(crate) cluster: Option<ClusterId>,
-    /// Ids that the cluster had before `quorate cluster recover` gave it another one, the oldest first.
+    /// The IDs that the cluster had before `quorate cluster recover` replaced them, oldest first.
     pub(crate) former_clusters: Vec<ClusterId>,
-    /// The nodes with which the cluster formed. Empty if this node joined later.
+    /// The founding nodes of the cluster. Empty if this node joined later.
     pub(crate) first: Vec<NodeRecord>,
-    /// The nodes of the cluster as this node last knew them. They are asked for help when the replicated state cannot be read.
+    /// The last known nodes of the cluster. This node contacts them when it cannot read the replicated state.
     pub(crate) nodes: Vec<NodeRecord>,
-    /// The directory into which damaged data of the former incarnation is being moved. `None` when that is finished.
+    /// The directory into which damaged data of the former incarnation is being moved. `None` when no move is in
+    /// progress.
     pub(crate) moving_aside: Option<String>,
 }
 
-/// Why a data directory cannot serve as this node.
+/// Why this node cannot use a data directory.
 #[derive(Debug, Error)]
 pub enum IdentityError {
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     #[error(
         "the data directory belongs to node {found}, this is node {expected}: check the node id and the directory"
     )]
     WrongNode {
-        /// Whose it is.
+        /// The node that owns the directory.
         found: NodeId,
-        /// Who was to start.
+        /// The configured ID of this node.
         expected: NodeId,
     },
-    /// Its version is newer than this program.
+    /// The identity file has a newer format than this binary supports.
     #[error(
-        "the identity file has format version {found}, this program knows {VERSION}: run a newer quorate"
+        "the identity file has format version {found}, but this binary supports {VERSION}: run a newer quorate"
     )]
     Version {
-        /// As found.
+        /// The format version in the file.
         found: u32,
     },
     /// The directory holds data, and no copy of the identity can be read.
     #[error(
-        "the data directory holds data, but both copies of its identity are missing or damaged ({reason}), so this node does not know its cluster. Nothing was changed. If the other nodes serve, move the data directory away and start this node with an empty one: it gets everything from them. If none of them does, see `quorate cluster recover`"
+        "the data directory holds data, but both copies of its identity are missing or damaged ({reason}), so this node does not know its cluster. Nothing was changed. If the other nodes are serving, move the data directory away and start this node with an empty one: it copies all data from them. Otherwise see `quorate cluster recover`"
     )]
     Lost {
-        /// What is wrong with the first copy.
+        /// The error from reading the first unreadable copy.
         reason: String,
     },
-    /// It does not parse.
-    #[error("the identity file does not parse: {0}")]
+    /// The identity file is not valid JSON of the expected shape.
+    #[error("cannot parse the identity file: {0}")]
     Format(#[from] serde_json::Error),
     /// The disk failed.
     #[error(transparent)]
@@ -77,7 +78,8 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// Reads the identity, or creates it for an empty directory, and notes the new start. Both copies are durable on return.
+    /// Reads the identity, or creates it for an empty directory, and records a new boot ID. Both copies are durable on
+    /// return.
     ///
     /// # Errors
     /// [`IdentityError`] when the directory belongs to another node, when it holds data and no identity, or when the disk fails.
@@ -104,7 +106,7 @@ impl Identity {
         Self {
             version: VERSION,
             node,
-            incarnation: match probe::planted("vote with an empty disk") {
+            incarnation: match simulation::bug_enabled("vote with an empty disk") {
                 true => Incarnation::new(node.get()),
                 false => Incarnation::new(entropy.next_u64()),
             },
@@ -117,7 +119,7 @@ impl Identity {
         }
     }
 
-    /// Reads the first copy that is whole. `None` for a directory that never held data.
+    /// Reads the first intact copy. Returns `None` for a directory that never held data.
     ///
     /// # Errors
     /// [`IdentityError::Lost`] when there is data and no copy can be read.
@@ -130,7 +132,7 @@ impl Identity {
                 Err(error @ IdentityError::Version { .. }) => return Err(error),
                 Err(error) => {
                     tracing::warn!(path, %error, "a copy of the identity cannot be read");
-                    probe::sometimes("copy of the identity damaged");
+                    simulation::reached("identity file copy damaged");
                     unreadable.get_or_insert(error.to_string());
                 }
             }
@@ -152,18 +154,18 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Writes both copies. Durable on return. After a power cut at any moment at least one copy is whole.
+    /// Writes both copies. Durable on return. After a power cut at any moment, at least one copy is intact.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If writing to the disk fails.
     pub(crate) async fn save(&self, disk: &dyn Disk) -> Result<(), IdentityError> {
         self.save_in(disk, "").await
     }
 
-    /// Writes both copies into a directory, whose name ends with `/`.
+    /// Writes both copies into `dir`, which must be empty or end with `/`.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If writing to the disk fails.
     pub(crate) async fn save_in(&self, disk: &dyn Disk, dir: &str) -> Result<(), IdentityError> {
         let bytes = serde_json::to_vec_pretty(self)?;
         for path in COPIES {
@@ -178,9 +180,9 @@ impl Identity {
         Voter { node: self.node, incarnation: self.incarnation }
     }
 
-    /// Whether the cluster formed with this very incarnation in it: only then may it vote with an empty log.
+    /// Returns whether this incarnation is a founder of the cluster. Only a founder may vote with an empty log.
     #[must_use]
-    pub(crate) fn is_first(&self) -> bool {
+    pub(crate) fn is_founder(&self) -> bool {
         self.first.iter().any(|r| r.node == self.node && r.incarnation == self.incarnation)
     }
 }
@@ -190,25 +192,25 @@ async fn read_copy(disk: &dyn Disk, path: &str) -> Result<Option<Identity>, Iden
     bytes.map(|bytes| Identity::parse(&bytes)).transpose()
 }
 
-/// Numbers the node's sessions: strictly increasing within a start, above all earlier starts. Clone handle.
+/// Issues the boot IDs of the node's sessions: strictly increasing, and above those of earlier starts. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct BootCounter(Arc<AtomicU64>);
 
 impl BootCounter {
-    /// Starts at the boot that the identity file has noted.
+    /// Starts counting at the boot ID from the identity file.
     #[must_use]
     pub(crate) fn new(boot: BootId) -> Self {
         Self(Arc::new(AtomicU64::new(boot.get())))
     }
 
-    /// A number that was never given before.
+    /// Returns an unused boot ID.
     #[must_use]
     pub(crate) fn next(&self) -> BootId {
         BootId::new(self.0.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Jumps above a number that somebody has seen of this node: its wall clock went back over the loss of
-    /// its disk.
+    /// Continues above a boot ID that the cluster has already seen from this node. This is needed if the node lost its
+    /// disk and its wall clock also went back.
     pub(crate) fn raise_above(&self, seen: BootId) {
         self.0.fetch_max(seen.get() + 1, Ordering::Relaxed);
     }

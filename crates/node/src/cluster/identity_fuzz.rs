@@ -1,4 +1,4 @@
-//! Fuzz target of the identity file: see docs/fuzzing.md.
+//! Fuzz target for the parser of the identity file. See docs/development/fuzzing.md.
 
 use super::*;
 use quorate_fuzz::{Codec, Target, run};
@@ -11,7 +11,7 @@ fn fuzz_identity() {
     };
     let target = Target::new(&codec);
     run!(|source, seen| {
-        if let Ok(drawn) = source.any_for_people::<Identity>() {
+        if let Ok(drawn) = source.any_human_readable::<Identity>() {
             target.check(source, seen, &Identity { version: VERSION, ..drawn });
         }
     });

@@ -1,4 +1,5 @@
-//! A node never forgets its cluster: one damaged copy is replaced by the other, and without any copy nothing begins anew.
+//! Tests that a node never forgets its cluster: a damaged copy of the identity is restored from the other, and a
+//! directory with data but no intact copy is refused.
 
 use super::*;
 use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
@@ -30,7 +31,7 @@ async fn one_damaged_copy_is_replaced_by_the_other() {
         disk.flip_bit(damaged, 40, 3).unwrap();
         let after = open(&disk).await.unwrap();
         assert_eq!((after.cluster, after.incarnation), (before.cluster, before.incarnation), "{damaged}");
-        // The start has written both copies again.
+        // Opening the identity has rewritten both copies.
         for path in COPIES {
             assert_eq!(read_copy(&*disk.mount(), path).await.unwrap(), Some(after.clone()), "{path}");
         }
@@ -38,7 +39,7 @@ async fn one_damaged_copy_is_replaced_by_the_other() {
 }
 
 #[tokio::test]
-async fn directory_without_a_whole_copy_is_refused_and_never_taken_for_an_empty_one() {
+async fn directory_with_data_but_no_intact_identity_is_refused() {
     let disk = SimDisk::new(1);
     formed(&disk).await;
     COPIES.iter().for_each(|path| disk.flip_bit(path, 40, 3).unwrap());
@@ -51,7 +52,7 @@ async fn directory_without_a_whole_copy_is_refused_and_never_taken_for_an_empty_
 }
 
 #[tokio::test]
-async fn power_cut_at_any_moment_leaves_one_whole_copy() {
+async fn power_cut_at_any_moment_leaves_an_intact_copy() {
     for operations in 0..16 {
         let disk = SimDisk::new(operations);
         let before = formed(&disk).await;

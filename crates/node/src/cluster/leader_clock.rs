@@ -1,12 +1,13 @@
-//! The clock by which a leader stamps batches (DESIGN §6.3).
+//! The clock from which a leader takes the timestamps of its batches.
 //!
-//! The base is taken once per leadership: the lower median of the clocks of a majority of voters, as measured
-//! by heartbeats. From there it moves by the monotonic clock, so that a jump of the wall clock under a leader moves nothing. What was
-//! measured moves by the monotonic clock too: a node whose own clock jumps before it is elected must not take the others' clocks
-//! along.
+//! Once per term, the leader takes a base time: the lower median of the wall clocks of a majority of voters, as
+//! measured by heartbeats. From then on the time advances with the monotonic clock, so a jump of the leader's wall
+//! clock has no effect. The measurements also advance with the monotonic clock, so that a jump of this node's clock
+//! before its election does not distort its estimate of the other clocks.
 //!
-//! The machine's time never goes back. After the clocks of a majority were ahead for a while, it is ahead of the true time. It then
-//! moves an eighth slower until the clocks have caught up: what waits for a duration ends a little late, and nothing stands still.
+//! The state machine's time never goes back. If the clocks of a majority were ahead for a while, it stays ahead of the
+//! true time. It then advances one eighth slower until the clocks have caught up: timers fire a little late, but never
+//! stall.
 
 use quorate_types::{Clock, GroupId, Millis, NodeId};
 use std::collections::BTreeMap;
@@ -14,13 +15,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A leader whose own clock is farther from the median hands over to a better one.
+/// A leader whose clock differs from the median by more than this transfers leadership to a voter with a better clock.
 pub(crate) const SKEW_MAX: Duration = Duration::from_secs(5);
 
-/// Time that is ahead of the clocks moves slower by one part in this many: a lead of an hour is gone after eight hours.
-pub(crate) const SLOWER_BY: u32 = 8;
+/// Time that is ahead of the clocks advances slower by one part in this many: a lead of one hour is gone after eight
+/// hours.
+pub(crate) const SLOWDOWN_DIVISOR: u32 = 8;
 
-/// Clone handle.
+/// Provides the timestamps for all groups that this node leads. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LeaderClock {
     clock: Arc<dyn Clock>,
@@ -29,19 +31,19 @@ pub(crate) struct LeaderClock {
 
 #[derive(Default)]
 struct Inner {
-    /// Node → its clock, and when it was so late there.
+    /// For each peer: the last reading of its wall clock, and the local instant of that reading.
     clocks: BTreeMap<NodeId, (Millis, Instant)>,
-    /// Group → its time in this leadership.
+    /// For each group: the base time of the latest term in which this node timestamped a batch.
     bases: BTreeMap<GroupId, Base>,
 }
 
-/// A group's time in one leadership.
+/// The base from which a group's time is computed during one term.
 #[derive(Clone, Copy)]
 struct Base {
     term: u64,
-    /// The median of the clocks when the leadership began, and when that was.
+    /// The median of the clocks at the start of the term, and the instant at which it was taken.
     median: (Millis, Instant),
-    /// The machine's time when it was found to be ahead, and when that was.
+    /// The state machine's time when it was found to be ahead of the median, and the instant of that finding.
     ahead: Option<(Millis, Instant)>,
 }
 
@@ -51,50 +53,51 @@ impl Base {
         let time = median.after(now - since);
         self.ahead.map_or(time, |(reached, since)| {
             let elapsed = now - since;
-            time.max(reached.after(elapsed - elapsed / SLOWER_BY))
+            time.max(reached.after(elapsed - elapsed / SLOWDOWN_DIVISOR))
         })
     }
 }
 
 impl LeaderClock {
-    /// Over this node's wall clock.
+    /// Creates a leader clock on top of this node's wall clock.
     #[must_use]
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock, inner: Arc::default() }
     }
 
-    /// This node's wall clock, for others to measure.
+    /// Reads this node's wall clock, which heartbeats report to other nodes.
     #[must_use]
     pub(crate) fn wall(&self) -> Millis {
         self.clock.now()
     }
 
-    /// A peer said that its clock was at `theirs`, in an exchange that began at `began` and ends now. The error is at most
-    /// half the exchange.
-    pub(crate) fn measured(&self, peer: NodeId, began: Instant, theirs: Millis) {
+    /// Records that a peer reported the time `theirs` in a round trip that started at `began` and ends now. The error
+    /// is at most half the round trip.
+    pub(crate) fn record_peer_time(&self, peer: NodeId, began: Instant, theirs: Millis) {
         self.lock().clocks.insert(peer, (theirs, began + began.elapsed() / 2));
     }
 
-    /// The stamp for the group's next batch, proposed in `term`. The first call of a term fixes the base.
+    /// Returns the timestamp for the group's next batch, proposed in `term`. The first call in a term fixes the base.
     #[must_use]
-    pub(crate) fn stamp(&self, group: GroupId, term: u64, voters: &[NodeId], me: NodeId) -> Millis {
+    pub(crate) fn timestamp(&self, group: GroupId, term: u64, voters: &[NodeId], me: NodeId) -> Millis {
         let wall = self.clock.now();
         let mut inner = self.lock();
         let now = Instant::now();
         let median = inner.median_offset(wall, voters, me);
         let median = Millis::new(wall.get().saturating_add_signed(median));
-        let begun = Base { term, median: (median, now), ahead: None };
-        let base = inner.bases.entry(group).or_insert(begun);
+        let new_base = Base { term, median: (median, now), ahead: None };
+        let base = inner.bases.entry(group).or_insert(new_base);
         if base.term != term {
-            *base = begun;
+            *base = new_base;
         }
         base.at(now)
     }
 
-    /// The same, when the machine's time is known to be at `reached`: it continues from there. Otherwise a leader whose clock is behind
-    /// would stamp nothing that is later, and nothing would become due, until its clock has caught up.
+    /// Like [`Self::timestamp`], but continues from `reached`, the state machine's current time, if that is later.
+    /// Otherwise a leader whose clock is behind could not advance the time, and no timer would fire until its clock
+    /// caught up.
     #[must_use]
-    pub(crate) fn stamp_after(
+    pub(crate) fn timestamp_at_least(
         &self,
         group: GroupId,
         term: u64,
@@ -102,13 +105,13 @@ impl LeaderClock {
         me: NodeId,
         reached: Millis,
     ) -> Millis {
-        let stamp = self.stamp(group, term, voters, me);
-        if stamp < reached
+        let timestamp = self.timestamp(group, term, voters, me);
+        if timestamp < reached
             && let Some(base) = self.lock().bases.get_mut(&group)
         {
             base.ahead = Some((reached, Instant::now()));
         }
-        stamp.max(reached)
+        timestamp.max(reached)
     }
 
     /// How far this node's clock is from the median of the voters' clocks.
@@ -118,7 +121,7 @@ impl LeaderClock {
         Duration::from_millis(self.lock().median_offset(wall, voters, me).unsigned_abs())
     }
 
-    /// Whether another node's clock is too far from the median for it to lead, as far as is known here.
+    /// Returns whether another node's clock, as last measured, is too far from the median for that node to lead.
     #[must_use]
     pub(crate) fn is_skewed(&self, voters: &[NodeId], me: NodeId, node: NodeId) -> bool {
         let wall = self.clock.now();
@@ -130,7 +133,7 @@ impl LeaderClock {
 
     /// The voter whose clock is nearest to the median, if it is nearer than ours.
     #[must_use]
-    pub(crate) fn better(&self, voters: &[NodeId], me: NodeId) -> Option<NodeId> {
+    pub(crate) fn voter_with_better_clock(&self, voters: &[NodeId], me: NodeId) -> Option<NodeId> {
         let wall = self.clock.now();
         let inner = self.lock();
         let median = inner.median_offset(wall, voters, me);
@@ -152,7 +155,7 @@ impl Inner {
         i64::try_from(theirs - i128::from(wall.get())).ok()
     }
 
-    /// Lower median of the offsets that are known, our own (0) among them; 0 while no majority is known.
+    /// Returns the lower median of the known offsets, including our own (0). Returns 0 until a majority is known.
     fn median_offset(&self, wall: Millis, voters: &[NodeId], me: NodeId) -> i64 {
         let known = voters.iter().filter(|v| **v != me).filter_map(|v| self.offset(wall, *v));
         let mut offsets: Vec<i64> = known.chain([0]).collect();
@@ -183,84 +186,96 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_jump_of_the_wall_clock_under_a_leader_moves_no_stamp() {
+    async fn wall_clock_jump_during_term_does_not_affect_timestamps() {
         let wall = Arc::new(Fake(AtomicU64::new(1_000_000)));
         let clock = LeaderClock::new(wall.clone());
-        let first = clock.stamp(GROUP, 1, &nodes(), nodes()[0]);
+        let first = clock.timestamp(GROUP, 1, &nodes(), nodes()[0]);
         wall.0.store(9_000_000, Ordering::Relaxed);
         tokio::time::advance(Duration::from_millis(20)).await;
-        assert_eq!(clock.stamp(GROUP, 1, &nodes(), nodes()[0]).get(), first.get() + 20);
+        assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), first.get() + 20);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_jump_of_the_wall_clock_between_the_last_heartbeat_and_an_election_moves_no_stamp() {
+    async fn wall_clock_jump_before_election_does_not_affect_timestamps() {
         let wall = Arc::new(Fake(AtomicU64::new(1_000_000)));
         let clock = LeaderClock::new(wall.clone());
-        clock.measured(nodes()[1], Instant::now(), Millis::new(1_000_010));
+        clock.record_peer_time(nodes()[1], Instant::now(), Millis::new(1_000_010));
         wall.0.store(9_000_000, Ordering::Relaxed);
         tokio::time::advance(Duration::from_millis(20)).await;
-        assert_eq!(clock.stamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_030);
+        assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_030);
         assert!(clock.skew(&nodes(), nodes()[0]) > SKEW_MAX);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_that_is_ahead_of_the_leaders_clock_goes_on_from_where_it_is() {
+    async fn time_ahead_of_leader_clock_keeps_advancing() {
         let clock = LeaderClock::new(Arc::new(Fake(AtomicU64::new(1_000_000))));
-        let after = |reached| clock.stamp_after(GROUP, 1, &nodes(), nodes()[0], Millis::new(reached)).get();
-        assert_eq!(clock.stamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_000);
+        let after =
+            |reached| clock.timestamp_at_least(GROUP, 1, &nodes(), nodes()[0], Millis::new(reached)).get();
+        assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_000);
         assert_eq!(after(9_000_000), 9_000_000);
         tokio::time::advance(Duration::from_millis(80)).await;
-        assert_eq!(clock.stamp(GROUP, 1, &nodes(), nodes()[0]).get(), 9_000_070);
+        assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), 9_000_070);
         assert_eq!(after(9_000_010), 9_000_070);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_that_is_ahead_is_caught_up_with_by_the_clocks() {
+    async fn time_ahead_of_clocks_converges() {
         let clock = LeaderClock::new(Arc::new(Fake(AtomicU64::new(1_000_000))));
         let mut reached = 1_060_000;
         for second in 1..=600 {
-            let now = clock.stamp_after(GROUP, 1, &nodes(), nodes()[0], Millis::new(reached)).get();
+            let now = clock.timestamp_at_least(GROUP, 1, &nodes(), nodes()[0], Millis::new(reached)).get();
             assert!(now >= reached, "time went back after {second} s");
             reached = now;
             tokio::time::advance(Duration::from_secs(1)).await;
         }
-        assert_eq!(clock.stamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_600_000);
+        assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_600_000);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn of_clocks_that_all_differ_the_middle_one_leads() {
+    async fn voter_with_median_clock_is_preferred() {
         let now = Millis::new(1_000_000_000);
         let clock = |offsets: [i64; 2]| {
             let clock = LeaderClock::new(Arc::new(Fake(AtomicU64::new(now.get()))));
             for (node, offset) in [nodes()[1], nodes()[2]].into_iter().zip(offsets) {
-                clock.measured(node, Instant::now(), Millis::new(now.get().saturating_add_signed(offset)));
+                clock.record_peer_time(
+                    node,
+                    Instant::now(),
+                    Millis::new(now.get().saturating_add_signed(offset)),
+                );
             }
             clock
         };
-        // Ours is the newest, the oldest, the middle one: only the first two know a better one, and the same.
-        assert_eq!(clock([-7_000, -16_000_000]).better(&nodes(), nodes()[0]), Some(nodes()[1]));
-        assert_eq!(clock([16_000_000, 15_993_000]).better(&nodes(), nodes()[0]), Some(nodes()[2]));
-        assert_eq!(clock([7_000, -16_000_000]).better(&nodes(), nodes()[0]), None);
+        // Our clock is the latest, the earliest, then the median. Only the first two cases have a better clock: the
+        // median.
+        assert_eq!(
+            clock([-7_000, -16_000_000]).voter_with_better_clock(&nodes(), nodes()[0]),
+            Some(nodes()[1])
+        );
+        assert_eq!(
+            clock([16_000_000, 15_993_000]).voter_with_better_clock(&nodes(), nodes()[0]),
+            Some(nodes()[2])
+        );
+        assert_eq!(clock([7_000, -16_000_000]).voter_with_better_clock(&nodes(), nodes()[0]), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_base_is_the_lower_median_of_the_voters_clocks() {
         let wall = Arc::new(Fake(AtomicU64::new(1_000_000)));
         let clock = LeaderClock::new(wall);
-        clock.measured(nodes()[1], Instant::now(), Millis::new(1_000_100));
-        clock.measured(nodes()[2], Instant::now(), Millis::new(1_060_000));
-        assert_eq!(clock.stamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_100);
+        clock.record_peer_time(nodes()[1], Instant::now(), Millis::new(1_000_100));
+        clock.record_peer_time(nodes()[2], Instant::now(), Millis::new(1_060_000));
+        assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_100);
         assert_eq!(clock.skew(&nodes(), nodes()[0]), Duration::from_millis(100));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_far_off_the_others_sees_its_own_skew() {
+    async fn leader_detects_its_own_clock_skew() {
         let wall = Arc::new(Fake(AtomicU64::new(9_000_000)));
         let clock = LeaderClock::new(wall);
-        clock.measured(nodes()[1], Instant::now(), Millis::new(1_000_000));
-        clock.measured(nodes()[2], Instant::now(), Millis::new(1_000_010));
+        clock.record_peer_time(nodes()[1], Instant::now(), Millis::new(1_000_000));
+        clock.record_peer_time(nodes()[2], Instant::now(), Millis::new(1_000_010));
         assert!(clock.skew(&nodes(), nodes()[0]) > SKEW_MAX);
-        assert_eq!(clock.better(&nodes(), nodes()[0]), Some(nodes()[2]));
-        assert_eq!(clock.stamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_010);
+        assert_eq!(clock.voter_with_better_clock(&nodes(), nodes()[0]), Some(nodes()[2]));
+        assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_010);
     }
 }

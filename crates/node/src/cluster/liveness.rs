@@ -1,8 +1,8 @@
-//! Whether this node hears the leaders of its groups, and the leaders hear it (DESIGN §6.5).
+//! Heartbeat bookkeeping: whether this node may still deliver messages, and when it last heard from each other node.
 //!
-//! Both sides count from monotonic time: a node stops delivering half a session timeout after it *sent* the
-//! last heartbeat that was answered; a leader expires a node a full session timeout after it *received* the
-//! last one. Whatever the network does, the node falls silent first.
+//! Both sides use monotonic time. A node stops delivering half a session timeout after it *sent* the last heartbeat
+//! that the leader answered. A leader expires a node a full session timeout after it *received* the node's last
+//! heartbeat. So whatever the network does, a node stops delivering before its leases are given to other consumers.
 
 use quorate_consensus::Group;
 use quorate_types::{GroupId, NodeId};
@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Clone handle: written by the heartbeat task and the peer service, read by delivery and the leader task.
+/// The heartbeat state of this node. Written by the heartbeat task and the peer service; read by delivery and the
+/// leader task. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Liveness {
     inner: Arc<Mutex<Inner>>,
@@ -21,29 +22,32 @@ pub(crate) struct Liveness {
 }
 
 struct Inner {
-    /// Group → until when this node may deliver.
+    /// For each group: the deadline until which this node may deliver messages.
     deliver_until: BTreeMap<GroupId, Instant>,
-    /// Group → what its leader had applied when it last answered, and when the answered heartbeat was sent.
+    /// For each group: the leader's applied index in its last answer, and when the answered heartbeat was sent.
     leader_index: BTreeMap<GroupId, (u64, Instant)>,
-    /// What this node, as a leader, last heard of each.
-    heard: BTreeMap<NodeId, Heard>,
+    /// The last heartbeat received from each node. Used when this node leads a group.
+    heartbeats: BTreeMap<NodeId, LastHeartbeat>,
 }
 
 /// A node's last heartbeat.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Heard {
-    /// When it came.
+pub(crate) struct LastHeartbeat {
+    /// When the heartbeat arrived.
     pub(crate) at: Instant,
-    /// The newest version of the state machine that the node knows.
+    /// The newest state machine version that the node supports.
     pub(crate) machine_version: u32,
 }
 
 impl Liveness {
-    /// With the session timeout of the cluster.
+    /// Creates an empty state with the cluster's session timeout.
     #[must_use]
     pub(crate) fn new(session_timeout: Duration) -> Self {
-        let inner =
-            Inner { deliver_until: BTreeMap::new(), leader_index: BTreeMap::new(), heard: BTreeMap::new() };
+        let inner = Inner {
+            deliver_until: BTreeMap::new(),
+            leader_index: BTreeMap::new(),
+            heartbeats: BTreeMap::new(),
+        };
         Self { inner: Arc::new(Mutex::new(inner)), changed: watch::Sender::new(0), session_timeout }
     }
 
@@ -59,69 +63,70 @@ impl Liveness {
         self.lock().deliver_until.get(&group).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Ticks when a group that could not be delivered becomes deliverable. The opposite comes by the passing
-    /// of time: ask [`Self::may_deliver`] before each write.
+    /// Returns a watch that changes when delivery becomes allowed for a group. The permission expires without a
+    /// notification, so call [`Self::may_deliver`] before each write.
     #[must_use]
     pub(crate) fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// The group's leader answered a heartbeat that was sent at `sent`, or this node led the group and a
-    /// majority acknowledged it at `sent`.
-    pub(crate) fn answered(&self, group: GroupId, sent: Instant) {
+    /// Extends the permission to deliver. Call it when the group's leader has answered a heartbeat that was sent at
+    /// `sent`, or when this node leads the group and a majority acknowledged it at `sent`.
+    pub(crate) fn record_answer(&self, group: GroupId, sent: Instant) {
         let until = sent + self.session_timeout / 2;
-        let woke = {
+        let became_deliverable = {
             let mut inner = self.lock();
             let entry = inner.deliver_until.entry(group).or_insert(sent);
-            let woke = *entry <= Instant::now() && until > Instant::now();
+            let became_deliverable = *entry <= Instant::now() && until > Instant::now();
             *entry = until.max(*entry);
-            woke
+            became_deliverable
         };
-        if woke {
+        if became_deliverable {
             self.changed.send_modify(|n| *n += 1);
         }
     }
 
-    /// What the group's leader had applied when it answered a heartbeat that was sent at `sent`.
-    pub(crate) fn leads_at(&self, group: GroupId, index: u64, sent: Instant) {
+    /// Records the applied index that the group's leader reported for a heartbeat that was sent at `sent`.
+    pub(crate) fn record_leader_index(&self, group: GroupId, index: u64, sent: Instant) {
         self.lock().leader_index.insert(group, (index, sent));
     }
 
-    /// What the group's leader had applied when it answered last; 0: never.
+    /// Returns the applied index that the group's leader last reported, or 0 if it never answered.
     #[must_use]
     pub(crate) fn leader_index(&self, group: GroupId) -> u64 {
         self.lock().leader_index.get(&group).map_or(0, |(index, _)| *index)
     }
 
-    /// The latest moment of which it is known that a replica which has applied entries up to `applied` has everything that was answered
-    /// before. `None` if the leader has applied more, or never answered.
+    /// Returns the latest instant at which a replica with applied index `applied` is known to have been up to date: it
+    /// has every operation that was confirmed before that instant. Returns `None` if the leader has applied more, or
+    /// never answered.
     #[must_use]
     pub(crate) fn current_as_of(&self, group: GroupId, applied: u64) -> Option<Instant> {
         let (index, sent) = self.lock().leader_index.get(&group).copied()?;
         (applied >= index).then_some(sent)
     }
 
-    /// A heartbeat of that node arrived.
-    pub(crate) fn hear(&self, node: NodeId, machine_version: u32) {
-        self.lock().heard.insert(node, Heard { at: Instant::now(), machine_version });
+    /// Records the arrival of a heartbeat from `node`.
+    pub(crate) fn record_heartbeat(&self, node: NodeId, machine_version: u32) {
+        self.lock().heartbeats.insert(node, LastHeartbeat { at: Instant::now(), machine_version });
     }
 
-    /// When this node last heard from that one; `None`: never since it started.
+    /// Returns when the last heartbeat of `node` arrived, or `None` if none has arrived since this node started.
     #[must_use]
-    pub(crate) fn heard(&self, node: NodeId) -> Option<Instant> {
-        self.last_heard(node).map(|heard| heard.at)
+    pub(crate) fn last_heartbeat_at(&self, node: NodeId) -> Option<Instant> {
+        self.last_heartbeat(node).map(|heartbeat| heartbeat.at)
     }
 
-    /// Whether the last heartbeat of that node arrived less than `age` ago.
+    /// Returns whether the last heartbeat of `node` arrived less than `age` ago.
     #[must_use]
     pub(crate) fn heard_within(&self, node: NodeId, age: Duration) -> bool {
-        self.heard(node).is_some_and(|at| at.elapsed() < age)
+        self.last_heartbeat_at(node).is_some_and(|at| at.elapsed() < age)
     }
 
-    /// That node's last heartbeat.
+    /// Returns the last heartbeat received from `node`.
     #[must_use]
-    pub(crate) fn last_heard(&self, node: NodeId) -> Option<Heard> {
-        self.lock().heard.get(&node).copied()
+    pub(crate) fn last_heartbeat(&self, node: NodeId) -> Option<LastHeartbeat> {
+        self.lock().heartbeats.get(&node).copied()
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -138,11 +143,11 @@ pub(crate) fn quorum_age(group: &Group) -> Option<Duration> {
     if alone { Some(Duration::ZERO) } else { group.status().quorum_ack_age }
 }
 
-/// Whether other nodes may deliver messages because this node says that it leads the group.
+/// Returns whether this node, as the group's leader, may extend other nodes' permission to deliver.
 ///
-/// A leader that is cut off with some of its followers does not know it, while another leader may have been elected and be counting
-/// the session timeout after which it gives their leases to others. Nodes deliver for half a session timeout after the leader's
-/// answer, so the leader's own quorum must be no older than half of one.
+/// A leader that is partitioned together with some followers does not notice at once. A new leader may already be
+/// counting the session timeout after which it reassigns those nodes' leases. Nodes deliver for half a session timeout
+/// after the leader's answer, so the leader's last quorum acknowledgement must be at most half a session timeout old.
 pub(crate) fn has_fresh_quorum(group: &Group, session_timeout: Duration) -> bool {
     is_fresh(quorum_age(group), session_timeout)
 }
@@ -163,7 +168,7 @@ mod tests {
         assert!(!liveness.may_deliver(GROUP));
         let sent = Instant::now();
         tokio::time::advance(Duration::from_secs(2)).await;
-        liveness.answered(GROUP, sent);
+        liveness.record_answer(GROUP, sent);
         assert!(liveness.may_deliver(GROUP));
         tokio::time::advance(Duration::from_millis(2_999)).await;
         assert!(liveness.may_deliver(GROUP));
@@ -172,32 +177,32 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_answer_to_an_old_heartbeat_does_not_shorten_the_permission() {
+    async fn late_answer_does_not_shorten_delivery_permission() {
         let liveness = Liveness::new(Duration::from_secs(10));
         let old = Instant::now();
         tokio::time::advance(Duration::from_secs(1)).await;
-        liveness.answered(GROUP, Instant::now());
-        liveness.answered(GROUP, old);
+        liveness.record_answer(GROUP, Instant::now());
+        liveness.record_answer(GROUP, old);
         tokio::time::advance(Duration::from_millis(4_500)).await;
         assert!(liveness.may_deliver(GROUP));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn becoming_deliverable_again_wakes_those_who_wait() {
+    async fn becoming_deliverable_again_notifies_watchers() {
         let liveness = Liveness::new(Duration::from_secs(2));
         let mut changed = liveness.changed();
-        liveness.answered(GROUP, Instant::now());
+        liveness.record_answer(GROUP, Instant::now());
         assert!(changed.has_changed().unwrap());
         changed.mark_unchanged();
-        liveness.answered(GROUP, Instant::now());
+        liveness.record_answer(GROUP, Instant::now());
         assert!(!changed.has_changed().unwrap());
         tokio::time::advance(Duration::from_secs(3)).await;
-        liveness.answered(GROUP, Instant::now());
+        liveness.record_answer(GROUP, Instant::now());
         assert!(changed.has_changed().unwrap());
     }
 
     #[test]
-    fn a_leader_that_no_majority_has_acknowledged_lately_vouches_for_no_delivery() {
+    fn quorum_older_than_half_a_session_timeout_is_not_fresh() {
         let timeout = Duration::from_secs(10);
         assert!(is_fresh(Some(Duration::from_secs(5)), timeout));
         assert!(!is_fresh(Some(Duration::from_millis(5_001)), timeout));

@@ -1,4 +1,4 @@
-//! `quorate cluster recover`: a cluster continues with the data of one disk, after the majority of its disks was lost.
+//! `quorate cluster recover`: restarts a cluster from the data of one node, after a majority of its disks was lost.
 
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::environment::Environment;
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use thiserror::Error;
 
-/// The data directory of a stopped node, from which a cluster can be recovered. Nothing is changed before [`Recovery::run`], except
-/// for what every start of a node does.
+/// The opened data directory of a stopped node, from which a cluster can be recovered. Until [`Recovery::run`] is
+/// called, the directory is changed no more than by a normal start of the node.
 pub struct Recovery {
     environment: Environment,
     identity: Identity,
@@ -25,17 +25,18 @@ pub struct Recovery {
 /// A group that can be recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoverableGroup {
-    /// Which one.
+    /// The ID of the group.
     pub id: GroupId,
-    /// Its namespace. Empty for the system's group, and for a group that it does not know. The node deletes such a group when it starts.
+    /// The group's namespace. Empty for the system group, and for a group that the system group does not list. The node
+    /// deletes an unlisted group when it starts.
     pub namespace: String,
     /// Index of the last entry that is kept.
     pub last_index: u64,
     /// The log time of the last entries. Newer messages of the group are lost. `None` if nothing was ever written.
     pub written: Option<Millis>,
-    /// Number of kept entries whose messages have lost their content.
+    /// Number of retained entries whose message payloads are lost.
     pub damaged_entries: usize,
-    /// Number of entries at the end of the log that are given up, because the first of them is destroyed.
+    /// Number of entries that are discarded from the end of the log, because the first of them is destroyed.
     pub cut_entries: u64,
 }
 
@@ -51,12 +52,12 @@ pub enum RecoveryError {
     /// The data was moved elsewhere, because other nodes had agreed to rebuild this node.
     #[error("the data of this node was moved to its subdirectory {aside}: recover from there")]
     MovedAside {
-        /// Relative to the data directory.
+        /// The subdirectory, relative to the data directory.
         aside: String,
     },
-    /// There is no replica of the system's group, which knows the nodes, namespaces and users.
+    /// The directory has no replica of the system group, which stores the nodes, namespaces and users.
     #[error(
-        "the data directory has no replica of the system's group, without which no cluster can run: recover from another node"
+        "the data directory has no replica of the system group, without which no cluster can run: recover from another node"
     )]
     NoSystemGroup,
     /// The data cannot be opened.
@@ -74,7 +75,7 @@ impl Recovery {
     /// Opens the data directory of a stopped node.
     ///
     /// # Errors
-    /// [`RecoveryError`].
+    /// [`RecoveryError`] if the directory cannot be read, or lacks the data that a recovery needs.
     pub async fn open(environment: Environment) -> Result<Self, RecoveryError> {
         let identity = Identity::read(&*environment.disk).await?.ok_or(RecoveryError::Empty)?;
         if let Some(aside) = identity.moving_aside {
@@ -111,19 +112,19 @@ impl Recovery {
         Ok(Self { environment, identity, storage, plans, groups, missing: names.into_iter().collect() })
     }
 
-    /// The node of this directory.
+    /// The ID of the node that owns this directory.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.identity.node
     }
 
-    /// The cluster as it was.
+    /// The ID of the cluster before the recovery.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.identity.cluster
     }
 
-    /// The groups that this disk has, by id.
+    /// The groups that have a replica on this disk, ordered by ID.
     #[must_use]
     pub fn groups(&self) -> &[RecoverableGroup] {
         &self.groups
@@ -139,14 +140,15 @@ impl Recovery {
     /// repeated.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If writing to the disk fails.
     pub async fn run(mut self) -> Result<ClusterId, RecoveryError> {
         let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
         let number = u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64());
         let cluster = ClusterId::new(number);
         self.identity.former_clusters.extend(self.identity.cluster.replace(cluster));
         self.identity.first.clear();
-        // Before the voters change: from here on no former voter is heard, so this node alone can decide.
+        // Save the new cluster ID before changing the voters. From then on the former voters are ignored, so it is safe
+        // for this node to decide alone.
         self.identity.save(disk).await?;
         self.storage.accept_salvage().await?;
         for plan in self.plans {
@@ -156,7 +158,7 @@ impl Recovery {
         Ok(cluster)
     }
 
-    /// Ends without a change.
+    /// Closes the directory without recovering.
     pub async fn close(self) {
         self.storage.close().await;
     }

@@ -1,4 +1,4 @@
-//! The replicated state of the cluster (group 0), as this node's replica has it.
+//! Read access to the cluster's replicated state (group 0) through this node's replica.
 
 use quorate_consensus::Registry;
 use quorate_machine::System;
@@ -6,7 +6,7 @@ use quorate_types::{GroupId, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Reads the nodes, placements, users and quotas of the cluster. The replica may lag behind the leader. Clone handle.
+/// Reads the nodes, placements, users and quotas of the cluster. The replica may lag behind the leader. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ClusterState {
     registry: Registry,
@@ -15,33 +15,34 @@ pub(crate) struct ClusterState {
 }
 
 impl ClusterState {
-    /// `changed` ticks whenever the state changes, see [`crate::data::delivery::EffectRouter::placement_changed`].
+    /// `changed` must be notified whenever the state changes, see
+    /// [`crate::data::delivery::EffectRouter::placement_changed`].
     pub(crate) fn new(registry: Registry, changed: watch::Receiver<u64>, stop: CancellationToken) -> Self {
         Self { registry, changed, stop }
     }
 
     /// Reads the state. `None` while group 0 does not run on this node.
-    pub(crate) fn read<R>(&self, look: impl FnOnce(&System) -> R) -> Option<R> {
-        self.registry.group(GroupId::SYSTEM)?.read(|machine| machine.system().map(look))
+    pub(crate) fn read<R>(&self, query: impl FnOnce(&System) -> R) -> Option<R> {
+        self.registry.group(GroupId::SYSTEM)?.read(|machine| machine.system().map(query))
     }
 
-    /// Reads the state now and after each change, and passes what `look` returns to `take`, until the node stops.
-    pub(crate) async fn follow<R>(self, look: impl Fn(&System) -> R, mut take: impl FnMut(R)) {
+    /// Runs `query` now and after each change, and passes each result to `on_change`, until the node stops.
+    pub(crate) async fn follow<R>(self, query: impl Fn(&System) -> R, mut on_change: impl FnMut(R)) {
         let mut changed = self.changed.clone();
         loop {
             changed.mark_unchanged();
-            if let Some(seen) = self.read(&look) {
-                take(seen);
+            if let Some(value) = self.read(&query) {
+                on_change(value);
             }
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
-                heard = changed.changed() => if heard.is_err() { return },
+                result = changed.changed() => if result.is_err() { return },
             }
         }
     }
 
-    /// Ticks whenever the state changes.
+    /// Returns a watch that is notified whenever the state changes.
     pub(crate) fn changed(&self) -> watch::Receiver<u64> {
         self.changed.clone()
     }

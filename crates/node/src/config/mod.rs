@@ -1,4 +1,4 @@
-//! What a node is told, validated. How it is typed (flags, environment, file) is the binary's business.
+//! The settings of a node and their validation. The binary parses them from flags, environment variables and a file.
 
 pub(crate) mod auth;
 pub(crate) mod tls;
@@ -12,71 +12,75 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use thiserror::Error;
 
-/// As many as group 0 takes.
+/// The longest zone name that the system group accepts.
 const ZONE_BYTES_MAX: usize = 64;
 
-/// Everything that one node needs to know.
+/// All settings of one node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node's id, 1 or more, unique in the cluster, the same for ever.
+    /// This node's ID: 1 or more, unique in the cluster, and never changed.
     pub node: NodeId,
-    /// Where it listens.
+    /// The addresses that the node listens on.
     pub listen: ListenConfig,
-    /// Where others reach it, when that is not what it listens on (`host:port`).
+    /// The addresses at which others reach the node, if they differ from the listen addresses.
     pub advertise: AdvertiseConfig,
-    /// Peer addresses (`host:port`) of all nodes of a new cluster, this one included. Empty: one node alone.
-    /// After the cluster has formed it only tells where to find the others.
+    /// Peer addresses (`host:port`) of all nodes of a new cluster, including this one. Empty for a single node. Once
+    /// the cluster has formed, the list is only used to find the other nodes.
     pub peers: BTreeMap<NodeId, String>,
-    /// Certificates of both ports. Default none: plain text.
+    /// Certificates of the client and peer ports. Default: none, so both use plain text.
     pub tls: TlsConfig,
-    /// How users prove who they are. Default off: nobody needs to.
+    /// Authentication settings. Default: off.
     pub auth: AuthConfig,
-    /// Listen where others reach this node also without certificates or authentication. Default off.
+    /// Allows listening on a non-loopback address without TLS or authentication. Default: off.
     pub insecure: bool,
-    /// A node that is not in `peers` asks these to be taken into their cluster, and forms none. One that is listed forms or comes
-    /// back as usual. Default off.
+    /// If this node is not in `peers`, it joins the cluster of those nodes and never forms one. Has no effect on a node
+    /// that is listed. Default: off.
     pub join: bool,
-    /// The zone that the node is in (a rack, a data centre): replicas of a group are in as many zones as there are. Empty: none.
+    /// The node's failure domain, such as a rack or a data centre. The replicas of a group are spread over as many
+    /// zones as possible. Empty means no zone.
     pub zone: String,
     /// Create a topic on the first publish or bind that names it. Default off.
     pub auto_create_topics: bool,
-    /// A node that no leader has heard from for so long loses its consumers (DESIGN §6.5). Default 10 s.
+    /// A leader detaches a node's consumers after this long without a heartbeat from the node. Default 10 s.
     pub session_timeout: Duration,
-    /// How long an operation of a client may wait for a majority before it is answered `NO_QUORUM`.
-    /// Default 10 s.
+    /// How long a client's operation may wait for a majority before it fails with `NO_QUORUM`. Default 10 s.
     pub operation_timeout: Duration,
-    /// Bytes of publishes that one connection may have unanswered. Default 16 MiB.
+    /// Maximum bytes of in-flight publishes per connection. Default 16 MiB.
     pub connection_bytes_max: usize,
-    /// Bytes of operations that this node may have unanswered, over all connections. Default 256 MiB.
+    /// Maximum bytes of in-flight operations on this node, over all connections. Default 256 MiB.
     pub node_bytes_max: usize,
     /// Publishes are refused (`DISK_LOW`) while the data disk has fewer free bytes than this. Default 1 GiB.
     pub disk_free_bytes_min: u64,
-    /// When the process uses more memory publishes are refused (`MEMORY_HIGH`). Default 0: four fifths of what its control group
-    /// or the machine has.
+    /// Publishes are refused (`MEMORY_HIGH`) while the process uses more memory than this. Default 0, which means 80%
+    /// of the control group's limit or of the host's memory.
     pub memory_bytes_max: u64,
-    /// Bytes in the buffers of all client connections: requests that are not decoded yet, and responses that are not sent yet. Above
-    /// it, the node closes connections of the user that holds the most. Default 512 MiB.
+    /// Maximum bytes in the buffers of all client connections: requests that are not decoded yet, and responses that
+    /// are not sent yet. Above the limit, the node closes connections of the user that holds the most. Default 512 MiB.
     pub unread_bytes_max: usize,
-    /// Client connections that have authenticated. Default 10,000. [`crate::Environment::port_connections_max`] may lower it.
+    /// Maximum number of authenticated client connections. Default 10,000. [`crate::Environment::port_connections_max`]
+    /// may lower it.
     pub connections_max: usize,
-    /// A leader compacts topics by key when that frees so many bytes of the log. Default 1 MiB: less is not worth an entry.
+    /// A leader compacts topics by key only if that frees at least this many bytes of the log. Default 1 MiB: a smaller
+    /// gain is not worth a log entry.
     pub compaction_bytes_min: u64,
-    /// Time between a leader's searches for log entries that only a few unsettled messages or dead letters keep. Default 30 s.
+    /// Time between a leader's searches for log entries that are retained for only a few unsettled messages or dead
+    /// letters. Default 30 s.
     pub compaction_interval: Duration,
-    /// What is told of single messages.
+    /// Settings for tracing individual messages.
     pub trace: TraceConfig,
-    /// Raft timing and log keeping.
+    /// Raft timing and log retention.
     pub consensus: ConsensusOptions,
-    /// Segment size, memory window.
+    /// Log storage settings, such as the segment size and the memory window.
     pub storage: StorageOptions,
 }
 
-/// What is told of messages that come with a sampled `traceparent` header.
+/// Settings for tracing messages that have a sampled `traceparent` header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceConfig {
-    /// Where a collector takes OTLP over gRPC, without TLS, as `host:port`. Default: none, and nothing is followed.
+    /// The `host:port` of a collector that accepts OTLP over gRPC, without TLS. Default: none, which disables tracing.
     pub collector: Option<String>,
-    /// Of a million traces so many are followed; the same ones on each node. Default: all that their clients sampled.
+    /// Sampling rate per million traces. All nodes sample the same traces. Default: every trace that its client
+    /// sampled.
     pub per_million: u32,
 }
 
@@ -97,7 +101,7 @@ pub struct ListenConfig {
     pub http: Option<String>,
 }
 
-/// Addresses to tell others; `None`: what was bound.
+/// The `host:port` addresses that the node advertises. `None` means the bound address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AdvertiseConfig {
     /// For clients.
@@ -106,37 +110,37 @@ pub struct AdvertiseConfig {
     pub peer: Option<String>,
 }
 
-/// A configuration that cannot work.
+/// Why a configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConfigError {
     /// Node ids start at 1.
-    #[error("the node id is 0: choose 1 or more, another one for each node")]
+    #[error("the node id is 0: choose a unique id of 1 or more for each node")]
     NodeIdZero,
-    /// The peers do not name this node.
+    /// The peer list does not include this node.
     #[error(
-        "peers do not list this node ({node}): give the same list, with all nodes in it, to every node, or --join to one that comes later"
+        "peers do not list this node ({node}): give every node the same list of all nodes, or pass --join to add this node to an existing cluster"
     )]
     NotAPeer {
-        /// This node.
+        /// This node's ID.
         node: NodeId,
     },
-    /// A node that is to join was not told whom.
-    #[error("join is on and peers are none: list the nodes of the cluster that it is to join")]
-    JoinsNobody,
+    /// `join` is set, but the peer list is empty.
+    #[error("join is set but peers is empty: list the nodes of the cluster to join")]
+    JoinWithoutPeers,
     /// An address without host or port.
     #[error("{what} {address:?} is not HOST:PORT")]
     Address {
-        /// Which setting.
+        /// The name of the setting.
         what: &'static str,
-        /// As given.
+        /// The invalid address.
         address: String,
     },
-    /// Settings that need each other.
-    #[error("{given} is given, {missing} is not: they belong together")]
-    Together {
-        /// Which setting is there.
+    /// A setting is present without another setting that it requires.
+    #[error("{given} requires {missing}")]
+    MissingSetting {
+        /// The name of the setting that is present.
         given: &'static str,
-        /// Which one is not.
+        /// The name of the setting that is missing.
         missing: &'static str,
     },
     /// Authentication is on, but the peer port would accept anyone as a node.
@@ -149,14 +153,14 @@ pub enum ConfigError {
         "tls.client_ca and tls.peer_ca are the same, so any user's certificate would give full access on the peer port: use two authorities, or list the nodes' names in tls.peer_names"
     )]
     SharedAuthority,
-    /// A duration or size that cannot work.
+    /// A duration or size is outside its allowed range.
     #[error("{what} is {value}; it must be {rule}")]
     OutOfRange {
-        /// Which setting.
+        /// The name of the setting.
         what: &'static str,
-        /// As given.
+        /// The invalid value.
         value: String,
-        /// What is allowed.
+        /// A description of the allowed values.
         rule: &'static str,
     },
 }
@@ -196,16 +200,16 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks what can be checked without touching the machine.
+    /// Validates the settings without accessing files or the network.
     ///
     /// # Errors
-    /// [`ConfigError`] names the setting and what would be right.
+    /// [`ConfigError`] names the invalid setting and how to correct it.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.node.get() == 0 {
             return Err(ConfigError::NodeIdZero);
         }
         if self.join && self.peers.is_empty() {
-            return Err(ConfigError::JoinsNobody);
+            return Err(ConfigError::JoinWithoutPeers);
         }
         if !self.join && !self.peers.is_empty() && !self.peers.contains_key(&self.node) {
             return Err(ConfigError::NotAPeer { node: self.node });
@@ -247,9 +251,9 @@ impl Config {
         Ok(())
     }
 
-    /// Whether this node may form a new cluster with its peers: one that is to join and not listed may not.
+    /// Returns whether this node may form a new cluster with its peers. A joining node that is not in `peers` may not.
     #[must_use]
-    pub fn forms(&self) -> bool {
+    pub fn may_form_cluster(&self) -> bool {
         !self.join || self.peers.contains_key(&self.node)
     }
 
@@ -290,18 +294,18 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_named() {
+    fn invalid_settings_are_reported() {
         let zero = Config { node: NodeId::new(0), ..Config::default() };
         assert_eq!(zero.validate(), Err(ConfigError::NodeIdZero));
-        let stranger = Config {
+        let unlisted = Config {
             peers: BTreeMap::from([(NodeId::new(2), "127.0.0.1:1".to_owned())]),
             ..Config::default()
         };
-        assert_eq!(stranger.validate(), Err(ConfigError::NotAPeer { node: NodeId::new(1) }));
-        let joins = Config { join: true, ..stranger };
-        assert_eq!((joins.validate(), joins.forms()), (Ok(()), false));
+        assert_eq!(unlisted.validate(), Err(ConfigError::NotAPeer { node: NodeId::new(1) }));
+        let joins = Config { join: true, ..unlisted };
+        assert_eq!((joins.validate(), joins.may_form_cluster()), (Ok(()), false));
         let alone = Config { join: true, ..Config::default() };
-        assert_eq!(alone.validate(), Err(ConfigError::JoinsNobody));
+        assert_eq!(alone.validate(), Err(ConfigError::JoinWithoutPeers));
         let mut bad = Config::default();
         bad.listen.client = "7411".to_owned();
         assert!(matches!(bad.validate(), Err(ConfigError::Address { what: "listen.client", .. })));

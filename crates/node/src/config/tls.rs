@@ -1,4 +1,4 @@
-//! Which certificates a node uses, and whether it may listen where it does without them.
+//! The TLS settings of a node, and the check that refuses to expose an unprotected port to other hosts.
 
 use crate::config::{Config, ConfigError};
 use quorate_wire::{ClientFiles, KeyFiles, ServerFiles};
@@ -6,44 +6,53 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use thiserror::Error;
 
-/// Files in PEM. They are read at the start, and again when they change; what is not given is plain text.
+/// Paths of PEM files. They are read at startup, and again when they change. A port without a certificate uses plain
+/// text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// Shown to clients, with what lies between it and its authority.
+    /// The certificate chain that the node presents to clients.
     pub client_cert: Option<PathBuf>,
     /// The key of `client_cert`.
     pub client_key: Option<PathBuf>,
-    /// Authorities of clients' certificates. A client must have one unless it can prove otherwise who it is.
+    /// The CAs that sign client certificates. If set, a client must present a certificate unless it can authenticate in
+    /// another way.
     pub client_ca: Option<PathBuf>,
-    /// Shown to the other nodes, whichever side connects: it must name this node's peer address.
+    /// The certificate that the node presents to other nodes, as a server and as a client. It must name this node's
+    /// peer address.
     pub peer_cert: Option<PathBuf>,
     /// The key of `peer_cert`.
     pub peer_key: Option<PathBuf>,
-    /// Authorities of the nodes' certificates: who has one of theirs is a node of this cluster.
+    /// The CAs that sign node certificates. Any holder of such a certificate is trusted as a node of this cluster.
     pub peer_ca: Option<PathBuf>,
-    /// If the authority has other customers: of those who connect only who bears one of these names. `*` may be the first word.
+    /// If not empty, a connecting peer's certificate must have one of these names. Use this if the CA also signs other
+    /// certificates. The first label may be `*`.
     pub peer_names: Vec<String>,
 }
 
 impl TlsConfig {
-    /// What the port for clients needs; `None`: it speaks plain text. `others`: whether clients have other ways than a
-    /// certificate to prove who they are.
-    pub(crate) fn client(&self, others: bool) -> Option<ServerFiles> {
-        let own = KeyFiles { cert: self.client_cert.clone()?, key: self.client_key.clone()? };
-        Some(ServerFiles { own, ca: self.client_ca.clone(), required: !others, names: Vec::new() })
+    /// Returns the TLS files for the client port, or `None` for plain text. If `has_other_auth` is true, clients can
+    /// also authenticate without a certificate.
+    pub(crate) fn client(&self, has_other_auth: bool) -> Option<ServerFiles> {
+        let identity = KeyFiles { cert: self.client_cert.clone()?, key: self.client_key.clone()? };
+        Some(ServerFiles {
+            identity,
+            ca: self.client_ca.clone(),
+            required: !has_other_auth,
+            names: Vec::new(),
+        })
     }
 
-    /// What is needed to take connections of peers and to connect to them; `None`: plain text.
+    /// Returns the TLS files for accepting and for making peer connections, or `None` for plain text.
     pub(crate) fn peer(&self) -> Option<(ServerFiles, ClientFiles)> {
-        let own = KeyFiles { cert: self.peer_cert.clone()?, key: self.peer_key.clone()? };
+        let identity = KeyFiles { cert: self.peer_cert.clone()?, key: self.peer_key.clone()? };
         let ca = self.peer_ca.clone()?;
-        let client = ClientFiles { ca: ca.clone(), own: Some(own.clone()) };
-        let server = ServerFiles { own, ca: Some(ca), required: true, names: self.peer_names.clone() };
+        let client = ClientFiles { ca: ca.clone(), identity: Some(identity.clone()) };
+        let server = ServerFiles { identity, ca: Some(ca), required: true, names: self.peer_names.clone() };
         Some((server, client))
     }
 
     /// # Errors
-    /// [`ConfigError::Together`].
+    /// [`ConfigError::MissingSetting`] if a setting lacks another that it requires.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let client_cert = ("tls.client_cert", self.client_cert.is_some());
         let client_key = ("tls.client_key", self.client_key.is_some());
@@ -62,48 +71,48 @@ impl TlsConfig {
             (peer_ca, peer_cert),
             (peer_names, peer_ca),
         ];
-        for ((given, is_given), (missing, is_there)) in needs {
-            if is_given && !is_there {
-                return Err(ConfigError::Together { given, missing });
+        for ((given, is_given), (missing, is_present)) in needs {
+            if is_given && !is_present {
+                return Err(ConfigError::MissingSetting { given, missing });
             }
         }
         Ok(())
     }
 }
 
-/// A port that anybody may use who reaches it.
+/// A port is reachable from other hosts and is not protected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ExposureError {
-    /// Nothing proves who the clients are.
+    /// Clients are not authenticated.
     #[error(
-        "{address} is reached from other machines, and clients need not say who they are: give {how}, listen on 127.0.0.1, or say --insecure"
+        "{address} is reachable from other machines, but clients are not authenticated: set {how}, listen on 127.0.0.1, or pass --insecure"
     )]
-    Strangers {
-        /// Where clients connect.
+    UnauthenticatedClients {
+        /// The listen address of the client port.
         address: String,
-        /// What would be right.
+        /// The settings that would turn authentication on.
         how: &'static str,
     },
-    /// What clients send can be read, passwords among it.
+    /// Client traffic, including passwords, is not encrypted.
     #[error(
-        "{address} is reached from other machines, and what clients send there is not encrypted: give tls.client_cert and tls.client_key, listen on 127.0.0.1, or say --insecure"
+        "{address} is reachable from other machines, but client traffic is not encrypted: set tls.client_cert and tls.client_key, listen on 127.0.0.1, or pass --insecure"
     )]
     ClientsInPlainText {
-        /// Where clients connect.
+        /// The listen address of the client port.
         address: String,
     },
-    /// Whoever reaches the port can be a node.
+    /// Peers are not authenticated, so any connection to the peer port is trusted as a node.
     #[error(
-        "{address} is reached from other machines, and whoever connects there is taken for a node: give tls.peer_cert, tls.peer_key and tls.peer_ca, listen on 127.0.0.1, or say --insecure"
+        "{address} is reachable from other machines, and any connection to it is trusted as a node: set tls.peer_cert, tls.peer_key and tls.peer_ca, listen on 127.0.0.1, or pass --insecure"
     )]
-    Peers {
-        /// Where peers connect.
+    UnauthenticatedPeers {
+        /// The listen address of the peer port.
         address: String,
     },
 }
 
 impl ExposureError {
-    /// Stable, for scripts.
+    /// Returns a stable error code for scripts.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         "INSECURE"
@@ -111,11 +120,11 @@ impl ExposureError {
 }
 
 impl Config {
-    /// Whether this node may listen where it does. The port for HTTP is no part of it: it tells everybody how the node is, and
-    /// nothing else.
+    /// Checks that every port that other hosts can reach is protected. The HTTP port is exempt, because it only reports
+    /// the node's health and metrics.
     ///
     /// # Errors
-    /// [`ExposureError`] says what would be right.
+    /// [`ExposureError`] names the port and the settings that would protect it.
     pub fn check_exposure(&self) -> Result<(), ExposureError> {
         if self.insecure {
             return Ok(());
@@ -126,14 +135,14 @@ impl Config {
                 return Err(ExposureError::ClientsInPlainText { address });
             }
             if self.tls.client_ca.is_none() && !self.auth.enabled {
-                return Err(ExposureError::Strangers {
+                return Err(ExposureError::UnauthenticatedClients {
                     address,
                     how: "auth.enabled = true, or tls.client_ca",
                 });
             }
         }
         if !is_loopback(&self.listen.peer) && self.tls.peer_ca.is_none() {
-            return Err(ExposureError::Peers { address: self.listen.peer.clone() });
+            return Err(ExposureError::UnauthenticatedPeers { address: self.listen.peer.clone() });
         }
         Ok(())
     }
@@ -161,27 +170,27 @@ mod tests {
     }
 
     #[test]
-    fn what_only_this_machine_reaches_needs_no_certificates() {
+    fn loopback_address_needs_no_certificates() {
         for host in ["127.0.0.1", "localhost", "[::1]", "127.0.0.53"] {
             assert_eq!(listening(host).check_exposure(), Ok(()), "{host}");
         }
     }
 
     #[test]
-    fn a_node_that_others_reach_needs_certificates_or_the_word() {
+    fn exposed_node_needs_certificates_or_insecure_flag() {
         for host in ["0.0.0.0", "[::]", "10.0.0.1", "quorate-1.internal"] {
             let mut config = listening(host);
             let refused = config.check_exposure().unwrap_err();
             assert!(matches!(refused, ExposureError::ClientsInPlainText { .. }), "{refused}");
             config.tls.client_cert = path("c");
             config.tls.client_key = path("k");
-            assert!(matches!(config.check_exposure(), Err(ExposureError::Strangers { .. })));
+            assert!(matches!(config.check_exposure(), Err(ExposureError::UnauthenticatedClients { .. })));
             config.auth.enabled = true;
-            assert!(matches!(config.check_exposure(), Err(ExposureError::Peers { .. })));
+            assert!(matches!(config.check_exposure(), Err(ExposureError::UnauthenticatedPeers { .. })));
             config.auth.enabled = false;
             config.tls.client_ca = path("ca");
             let refused = config.check_exposure().unwrap_err();
-            assert!(matches!(refused, ExposureError::Peers { .. }));
+            assert!(matches!(refused, ExposureError::UnauthenticatedPeers { .. }));
             assert!(refused.to_string().contains("--insecure"));
             (config.tls.peer_cert, config.tls.peer_key, config.tls.peer_ca) =
                 (path("c"), path("k"), path("ca"));
@@ -191,9 +200,9 @@ mod tests {
     }
 
     #[test]
-    fn half_of_what_belongs_together_is_refused() {
+    fn incomplete_tls_settings_are_refused() {
         let refused = |tls: TlsConfig| match tls.validate() {
-            Err(ConfigError::Together { given, missing }) => (given, missing),
+            Err(ConfigError::MissingSetting { given, missing }) => (given, missing),
             other => panic!("{other:?}"),
         };
         let cert = TlsConfig { client_cert: path("c"), ..TlsConfig::default() };

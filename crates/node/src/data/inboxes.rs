@@ -1,7 +1,8 @@
-//! Inboxes of this node: where the replies to a client's requests come in. In memory only, and gone with their stream.
+//! Inboxes for request/reply: an inbox queues the replies to one client's requests. Inboxes exist only in memory, and
+//! only while their stream is open.
 
 use crate::observe::metrics::DataMetrics;
-use quorate_types::probe;
+use quorate_types::simulation;
 use quorate_types::{NodeId, Reason, Refusal};
 use quorate_wire::v1;
 use ring::digest::{SHA256, digest};
@@ -11,24 +12,24 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-/// Inboxes of a node; one client has one.
+/// Maximum number of inboxes per node. Each client uses one.
 const INBOXES_MAX: usize = 10_000;
-/// Replies that may wait in one to be written to its stream: as many, …
+/// Maximum number of replies queued in one inbox.
 const REPLIES_MAX: usize = 1_000;
-/// … and as many bytes. A larger reply waits alone.
+/// Maximum bytes queued in one inbox. A larger reply is accepted only into an empty inbox.
 const BYTES_MAX: usize = 4 << 20;
-/// What waits in an inbox beyond these bytes shares a room with that of all others: whoever opens many and reads none neither takes the
-/// node's memory nor the room that others need.
-const OWN_BYTES: usize = 16 << 10;
-/// That room.
+/// Bytes that an inbox may queue without using the shared budget. A client that opens many inboxes and reads none can
+/// therefore exhaust neither the node's memory nor the space that other clients need.
+const RESERVED_BYTES: usize = 16 << 10;
+/// The byte budget that all inboxes share for replies beyond `RESERVED_BYTES`.
 const SHARED_BYTES_MAX: usize = 64 << 20;
-/// Flat cost of a reply.
+/// The fixed overhead in bytes that is counted for each reply.
 const REPLY_BYTES: usize = 256;
 
-/// What opens an inbox; drawn at random by its client, which tells nobody else.
+/// The secret that opens an inbox. The client chooses it at random.
 pub(crate) type Token = [u8; 16];
 
-/// What tells an inbox from all others: a hash of its token, for everybody who reads a request sees where its reply goes.
+/// The public ID of an inbox: a hash of its token, because every reader of a request sees the reply address.
 type InboxId = [u8; 16];
 
 fn id_of(token: &Token) -> InboxId {
@@ -37,7 +38,7 @@ fn id_of(token: &Token) -> InboxId {
     id
 }
 
-/// Where an inbox is. Its text is `NODE.INBOX`, the inbox in hexadecimal.
+/// The reply address of an inbox. Its text form is `NODE.INBOX`, with the inbox ID in hexadecimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) node: NodeId,
@@ -61,43 +62,45 @@ impl FromStr for Address {
             Some(Self { node: NodeId::new(node.parse().ok()?), inbox: inbox.to_be_bytes() })
         };
         parse().ok_or_else(|| {
-            let text = format!("{text:?} is no address of an inbox: take it as it came in the request");
-            Refusal::new(Reason::InvalidArgument, text)
+            let text =
+                format!("{text:?} is not an inbox address: use the address from the request unchanged");
+            Refusal::invalid(text)
         })
     }
 }
 
-/// A reply that waits to be written; holds its room until then.
-pub(crate) struct Waiting {
+/// A reply that is queued for its stream. It holds its share of the byte budgets until it is dropped.
+pub(crate) struct QueuedReply {
     pub(crate) reply: v1::InboxReply,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     _shared: Option<OwnedSemaphorePermit>,
 }
 
 /// All inboxes of a node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Inboxes {
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<InboxTable>>,
     shared: Arc<Semaphore>,
     metrics: DataMetrics,
 }
 
 #[derive(Default)]
-struct Open {
+struct InboxTable {
     by_id: BTreeMap<InboxId, Inbox>,
-    /// Numbers them, so that one that is opened again is not closed by the end of the former stream.
-    last: u64,
+    /// The number of the last opened inbox. Numbers keep the end of an old stream from closing an inbox that was
+    /// reopened.
+    last_number: u64,
 }
 
 struct Inbox {
     number: u64,
-    replies: mpsc::Sender<Waiting>,
-    room: Arc<Semaphore>,
+    replies: mpsc::Sender<QueuedReply>,
+    budget: Arc<Semaphore>,
 }
 
-/// An open inbox; closed when this is dropped.
-pub(crate) struct Opened {
-    pub(crate) replies: mpsc::Receiver<Waiting>,
+/// The receiving end of an inbox. Dropping it closes the inbox.
+pub(crate) struct InboxReceiver {
+    pub(crate) replies: mpsc::Receiver<QueuedReply>,
     pub(crate) id: InboxId,
     inboxes: Inboxes,
     number: u64,
@@ -108,42 +111,42 @@ impl Inboxes {
         Self { open: Arc::default(), shared: Arc::new(Semaphore::new(SHARED_BYTES_MAX)), metrics }
     }
 
-    /// Opens an inbox. One that is open under the same token ends: its client has lost the connection.
+    /// Opens an inbox. It replaces an open inbox with the same token, whose client has lost its connection.
     ///
     /// # Errors
-    /// `LIMIT_REACHED` when the node has as many as it may.
-    pub(crate) fn open(&self, token: Token) -> Result<Opened, Refusal> {
+    /// `LIMIT_REACHED` if the node already has the maximum number of inboxes.
+    pub(crate) fn open(&self, token: Token) -> Result<InboxReceiver, Refusal> {
         let id = id_of(&token);
         let mut open = self.lock();
         if open.by_id.len() >= INBOXES_MAX && !open.by_id.contains_key(&id) {
-            let text =
-                format!("this node has {INBOXES_MAX} inboxes, the most that it may have: use another one");
+            let text = format!("this node has reached its limit of {INBOXES_MAX} inboxes: use another node");
             return Err(Refusal::new(Reason::LimitReached, text));
         }
-        open.last += 1;
-        let number = open.last;
-        let (replies, taken) = mpsc::channel(REPLIES_MAX);
-        open.by_id.insert(id, Inbox { number, replies, room: Arc::new(Semaphore::new(BYTES_MAX)) });
-        Ok(Opened { replies: taken, id, inboxes: self.clone(), number })
+        open.last_number += 1;
+        let number = open.last_number;
+        let (replies, receiver) = mpsc::channel(REPLIES_MAX);
+        open.by_id.insert(id, Inbox { number, replies, budget: Arc::new(Semaphore::new(BYTES_MAX)) });
+        Ok(InboxReceiver { replies: receiver, id, inboxes: self.clone(), number })
     }
 
-    /// Puts a reply in.
+    /// Queues a reply in an inbox.
     ///
     /// # Errors
-    /// `NO_INBOX`; `OVERLOADED` when it is full, or holds much while all together do: the reply is dropped, and counted.
+    /// `NO_INBOX` if the inbox is not open. `OVERLOADED` if the inbox is full, or needs the shared budget and that is
+    /// used up; the reply is then dropped and counted.
     pub(crate) fn put(&self, id: InboxId, reply: v1::InboxReply) -> Result<(), Refusal> {
-        let (replies, room) = match self.lock().by_id.get(&id) {
-            Some(inbox) => (inbox.replies.clone(), Arc::clone(&inbox.room)),
+        let (replies, budget) = match self.lock().by_id.get(&id) {
+            Some(inbox) => (inbox.replies.clone(), Arc::clone(&inbox.budget)),
             None => return Err(no_inbox()),
         };
         let bytes = REPLY_BYTES + prost::Message::encoded_len(&reply);
         let bytes = u32::try_from(bytes.min(BYTES_MAX)).unwrap_or(u32::MAX);
         let full = |_| self.full();
-        let permit = Arc::clone(&room).try_acquire_many_owned(bytes).map_err(full)?;
-        let is_small = BYTES_MAX - room.available_permits() <= OWN_BYTES;
+        let permit = Arc::clone(&budget).try_acquire_many_owned(bytes).map_err(full)?;
+        let is_small = BYTES_MAX - budget.available_permits() <= RESERVED_BYTES;
         let shared = (!is_small).then(|| Arc::clone(&self.shared).try_acquire_many_owned(bytes));
         let shared = shared.transpose().map_err(full)?;
-        match replies.try_send(Waiting { reply, _room: permit, _shared: shared }) {
+        match replies.try_send(QueuedReply { reply, _permit: permit, _shared: shared }) {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => Err(self.full()),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(no_inbox()),
@@ -152,16 +155,16 @@ impl Inboxes {
 
     fn full(&self) -> Refusal {
         self.metrics.reply_dropped();
-        let text = "the inbox is full, or holds much while all of its node together do: clients do not take their replies";
+        let text = "reply dropped: the requester's inbox or the node's shared inbox space is full, because clients are not reading their replies";
         Refusal::new(Reason::Overloaded, text)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, InboxTable> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Opened {
+impl Drop for InboxReceiver {
     fn drop(&mut self) {
         let mut open = self.inboxes.lock();
         if open.by_id.get(&self.id).is_some_and(|inbox| inbox.number == self.number) {
@@ -170,10 +173,13 @@ impl Drop for Opened {
     }
 }
 
-/// Nobody is there to take the reply.
+/// The refusal for a reply whose inbox is not open.
 pub(crate) fn no_inbox() -> Refusal {
-    probe::sometimes("reply found no inbox");
-    Refusal::new(Reason::NoInbox, "nobody waits for the reply any more: the requester, or its node, is gone")
+    simulation::reached("reply found no inbox");
+    Refusal::new(
+        Reason::NoInbox,
+        "the reply has no recipient: the requester has disconnected, or its node is down",
+    )
 }
 
 #[cfg(test)]
@@ -189,7 +195,7 @@ mod tests {
         Inboxes::new(DataMetrics::new(&mut Registry::default()))
     }
 
-    fn open(inboxes: &Inboxes, token: u8) -> Opened {
+    fn open(inboxes: &Inboxes, token: u8) -> InboxReceiver {
         inboxes.open([token; 16]).unwrap_or_else(|_| unreachable!())
     }
 
@@ -203,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_survives_its_text_and_nothing_else_is_one() {
+    fn address_round_trips_and_malformed_text_is_refused() {
         let address = Address { node: NodeId::new(3), inbox: [0xab; 16] };
         assert_eq!(address.to_string().parse(), Ok(address));
         for text in ["", "3", "3.", "x.00", "3.+b", "3.zz"] {
@@ -212,14 +218,14 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_comes_to_its_inbox_while_that_is_open() {
+    fn reply_is_delivered_while_inbox_is_open() {
         let inboxes = inboxes();
         let mut mine = open(&inboxes, 1);
         let (id, other) = (mine.id, open(&inboxes, 2));
         assert_eq!(inboxes.put(id, reply(1)), Ok(()));
         assert!(mine.replies.try_recv().is_ok_and(|waiting| waiting.reply == reply(1)));
         assert!(mine.replies.try_recv().is_err());
-        // Opened again, the former one's end does not close it.
+        // After the inbox is reopened, dropping the old receiver does not close it.
         let again = open(&inboxes, 1);
         drop(mine);
         assert_eq!(inboxes.put(id, reply(1)), Ok(()));
@@ -228,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sees_where_replies_go_does_not_get_them() {
+    fn inbox_id_cannot_be_used_as_token() {
         let inboxes = inboxes();
         let mut mine = open(&inboxes, 1);
         let theirs = inboxes.open(mine.id);
@@ -237,11 +243,11 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_dropped_and_room_comes_back_as_replies_are_taken() {
+    fn full_inbox_drops_replies_until_it_is_read() {
         let inboxes = inboxes();
         let mut inbox = open(&inboxes, 1);
         let fit = (0..).take_while(|_| inboxes.put(inbox.id, reply(1 << 20)).is_ok()).count();
-        assert_eq!(fit, 3, "of four megabytes");
+        assert_eq!(fit, 3, "replies of 1 MiB that fit into 4 MiB");
         assert_eq!(reason(inboxes.put(inbox.id, reply(1 << 20))), Some(Reason::Overloaded));
         assert!(inbox.replies.try_recv().is_ok());
         assert_eq!(inboxes.put(inbox.id, reply(1 << 20)), Ok(()));
@@ -251,16 +257,17 @@ mod tests {
     }
 
     #[test]
-    fn inboxes_that_nobody_reads_take_so_much_memory_together_and_no_more() {
+    fn unread_inboxes_are_bounded_by_the_shared_budget() {
         let inboxes = inboxes();
         let large = reply(1 << 20);
-        let fill =
-            |inbox: &Opened| (0..).take_while(|_| inboxes.put(inbox.id, large.clone()).is_ok()).count();
-        let unread: Vec<Opened> = (0..30).map(|token| open(&inboxes, token)).collect();
-        assert_eq!(unread.iter().map(fill).sum::<usize>(), 63, "of sixty-four megabytes");
+        let fill = |inbox: &InboxReceiver| {
+            (0..).take_while(|_| inboxes.put(inbox.id, large.clone()).is_ok()).count()
+        };
+        let unread: Vec<InboxReceiver> = (0..30).map(|token| open(&inboxes, token)).collect();
+        assert_eq!(unread.iter().map(fill).sum::<usize>(), 63, "replies of 1 MiB that fit into 64 MiB");
         let read = open(&inboxes, 30);
         assert_eq!(reason(inboxes.put(read.id, large.clone())), Some(Reason::Overloaded));
-        assert_eq!(inboxes.put(read.id, reply(8_000)), Ok(()), "who holds little is not concerned");
+        assert_eq!(inboxes.put(read.id, reply(8_000)), Ok(()), "a small reply needs no shared space");
         drop(unread);
         assert_eq!(inboxes.put(read.id, large.clone()), Ok(()));
     }

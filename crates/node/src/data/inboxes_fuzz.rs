@@ -1,4 +1,4 @@
-//! Fuzz target of the addresses of inboxes: see docs/fuzzing.md.
+//! Fuzz target for the parser of inbox addresses. See docs/development/fuzzing.md.
 
 use super::Address;
 use quorate_fuzz::run;
@@ -9,11 +9,11 @@ fn fuzz_inbox_address() {
     run!(|source, seen| {
         let address = Address { node: NodeId::new(source.number()), inbox: [(); 16].map(|()| source.byte()) };
         assert_eq!(address.to_string().parse(), Ok(address));
-        seen.valid();
+        seen.count_valid();
         let mut bytes = address.to_string().into_bytes();
         source.damage(&mut bytes);
         let read = String::from_utf8_lossy(&bytes).parse::<Address>();
-        seen.damaged(read.is_ok());
+        seen.count_damaged(read.is_ok());
         if let Ok(read) = read {
             assert_eq!(read.to_string().parse(), Ok(read));
         }

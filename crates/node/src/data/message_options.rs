@@ -1,28 +1,30 @@
-//! What a message asks for beside where it goes.
+//! Extracts a message's delivery options, such as key, priority, TTL and delay, for the state machine.
 
 use quorate_machine::{KeyHash, MessageOptions};
-use quorate_types::{Millis, Reason, Refusal};
+use quorate_types::{Millis, Refusal};
 use quorate_wire::MessageView;
 
-/// What matters when a message is published.
+/// Returns the options for publishing a message: the routing options, the message ID and the tombstone flag.
 ///
 /// # Errors
-/// As [`options_of`].
-pub(crate) fn options_to_publish(view: &MessageView<'_>) -> Result<MessageOptions, Refusal> {
+/// As [`routing_options`].
+pub(crate) fn publish_options(view: &MessageView<'_>) -> Result<MessageOptions, Refusal> {
     let message_id = KeyHash::of(view.message_id.as_bytes());
     let tombstone = !view.key.is_empty() && view.payload.is_empty();
-    Ok(MessageOptions { message_id, tombstone, ..options_of(view)? })
+    Ok(MessageOptions { message_id, tombstone, ..routing_options(view)? })
 }
 
-/// What matters whenever a message is routed.
+/// Returns the options that apply whenever a message is routed to a subscription.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a priority that there is none of. The rest is for the machine to judge, which knows the time.
-pub(crate) fn options_of(view: &MessageView<'_>) -> Result<MessageOptions, Refusal> {
+/// `INVALID_ARGUMENT` if the priority is out of range. The state machine validates the other options, because that
+/// needs its time.
+pub(crate) fn routing_options(view: &MessageView<'_>) -> Result<MessageOptions, Refusal> {
     let (max, asked) = (MessageOptions::PRIORITY_MAX, view.priority);
-    let priority = u8::try_from(asked).ok().filter(|priority| *priority <= max).ok_or_else(|| {
-        Refusal::new(Reason::InvalidArgument, format!("the priority is {asked}; the highest is {max}"))
-    })?;
+    let priority = u8::try_from(asked)
+        .ok()
+        .filter(|priority| *priority <= max)
+        .ok_or_else(|| Refusal::invalid(format!("the priority is {asked}; the highest is {max}")))?;
     Ok(MessageOptions {
         key: KeyHash::of(view.key),
         priority,

@@ -1,4 +1,4 @@
-//! The data plane: everything that a message passes between a service and the replicated log.
+//! The data plane: the components that a message passes through between a service and the replicated log.
 
 pub(crate) mod batcher;
 pub(crate) mod delivery;

@@ -1,32 +1,32 @@
-//! Files that this process may have open. Connections are files, too: the log cannot open what they have taken, and a node whose
-//! log cannot open a file ends.
+//! The limit on open files, and each port's share of it. Connections count as open files. If they used up the limit,
+//! the log could not open a file, and the node would stop.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Each of the three ports may take one part of the files. The last is for the log, the store and the connections that the node
-/// makes itself.
-const PARTS: u64 = 4;
+/// Each of the three ports may use one share of the limit. The fourth is for the log, the store and outgoing
+/// connections.
+const SHARES: u64 = 4;
 
-/// macOS says that there is no limit, and grants no more than this (`OPEN_MAX`).
+/// macOS reports an unlimited maximum, but grants no more than this (`OPEN_MAX`).
 const UNLIMITED: u64 = 10_240;
 
-/// Lets this process have as many files open as the system grants it, since shells and some container runtimes begin with 1,024.
-/// Returns how many that is.
+/// Raises the soft limit on open files to the hard limit, because shells and some container runtimes start with 1,024.
+/// Returns the resulting limit.
 pub(super) fn raise_limit() -> u64 {
     let given = getrlimit(Resource::Nofile);
     let most = given.maximum.unwrap_or_else(|| given.current.map_or(UNLIMITED, |now| now.max(UNLIMITED)));
     match setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..given }) {
         Ok(()) => most,
         Err(error) => {
-            tracing::warn!(%error, "the limit of open files stays as it is");
+            tracing::warn!(%error, "cannot raise the open file limit");
             given.current.unwrap_or(UNLIMITED)
         }
     }
 }
 
-/// How many connections a port may take where so many files may be open.
+/// Returns the maximum number of connections per port for a given limit on open files.
 pub(super) fn port_connections_max(files: u64) -> usize {
-    usize::try_from(files / PARTS).unwrap_or(usize::MAX)
+    usize::try_from(files / SHARES).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_is_what_the_system_grants() {
+    fn raise_limit_returns_the_effective_limit() {
         let files = raise_limit();
         assert_eq!(getrlimit(Resource::Nofile).current, Some(files));
         assert_eq!(raise_limit(), files);

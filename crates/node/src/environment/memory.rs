@@ -1,4 +1,5 @@
-//! The memory of this process, as Linux tells it. Elsewhere nothing is known of it, and so it is never too much.
+//! Reads the memory use and memory limit of this process on Linux. On other systems both are unknown, so memory never
+//! counts as high.
 
 use quorate_types::{Memory, MemoryUse};
 use std::fs::{self, File};
@@ -8,24 +9,26 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Where the control groups' files are.
+/// The mount point of the control groups.
 const CGROUPS: &str = "/sys/fs/cgroup";
-/// A container may be given more memory or less while it runs, which is worth no look every second at the files of all groups above it.
-const LIMIT_EVERY: Duration = Duration::from_secs(60);
-/// The files of `/proc` say that they are empty: with room for all of one, it is read at once.
+/// How often the limit is read again. A container's limit can change, but too rarely to read the files of all parent
+/// control groups every second.
+const LIMIT_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// The buffer size for `/proc` files. They report a size of 0, so a preallocated buffer is needed to read one in a
+/// single call.
 const FILE_BYTES: usize = 4_096;
 
 /// Reads `/proc` and the control group.
 #[derive(Debug, Default)]
 pub(super) struct SystemMemory {
-    /// The limit as it was then.
+    /// The cached limit in bytes, and when it was read.
     limit: Mutex<Option<(Instant, u64)>>,
 }
 
 impl SystemMemory {
     fn limit_bytes(&self) -> u64 {
         let mut known = self.limit.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.is_none_or(|(at, _)| at.elapsed() >= LIMIT_EVERY)
+        if known.is_none_or(|(at, _)| at.elapsed() >= LIMIT_REFRESH_INTERVAL)
             && let Some(bytes) = lowest_limit()
         {
             *known = Some((Instant::now(), bytes));
@@ -37,59 +40,60 @@ impl SystemMemory {
 impl Memory for SystemMemory {
     fn read(&self) -> MemoryUse {
         MemoryUse {
-            used_bytes: of_line("/proc/self/status", "VmRSS:").unwrap_or(0),
+            used_bytes: read_proc_field("/proc/self/status", "VmRSS:").unwrap_or(0),
             limit_bytes: self.limit_bytes(),
         }
     }
 
-    fn give_back(&self) {
+    fn release_unused(&self) {
         drop(tokio::task::spawn_blocking(trim));
     }
 }
 
-/// glibc keeps what was freed, by the hundred megabytes where many threads allocate, and has pages of it in the middle of what is used
-/// given back only when it is asked (`malloc_trim(3)`).
+/// Returns freed memory to the OS. With many threads, glibc keeps hundreds of megabytes of it, and releases free pages
+/// in the middle of the heap only on request (`malloc_trim(3)`).
 #[cfg(target_env = "gnu")]
-#[expect(unsafe_code, reason = "the allocator is asked by a function of the C library")]
+#[expect(unsafe_code, reason = "malloc_trim is a function of the C library")]
 fn trim() {
-    // SAFETY: it takes no pointer, and any thread may call it at any time.
+    // SAFETY: `malloc_trim` takes no pointer, and any thread may call it at any time.
     unsafe { libc::malloc_trim(0) };
 }
 
-/// Other allocators give back by themselves.
+/// Does nothing: other allocators release memory without being asked.
 #[cfg(not(target_env = "gnu"))]
 fn trim() {}
 
-/// Of the machine, and of all control groups that this process is in. `None` when that cannot be read, for want of open files or
-/// because the system is another one.
+/// Returns the lowest of the host's memory and the limits of this process's control groups. Returns `None` if the files
+/// cannot be read, because the open file limit is reached or the system is not Linux.
 fn lowest_limit() -> Option<u64> {
-    let machine = of_line("/proc/meminfo", "MemTotal:")?;
+    let machine = read_proc_field("/proc/meminfo", "MemTotal:")?;
     let groups = match fs::read_to_string("/proc/self/cgroup") {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return None,
         groups => groups.unwrap_or_default(),
     };
-    let limits = limit_files(&groups).into_iter().filter_map(|file| limit(&fs::read_to_string(file).ok()?));
+    let limits =
+        limit_files(&groups).into_iter().filter_map(|file| parse_limit(&fs::read_to_string(file).ok()?));
     limits.chain([machine]).min()
 }
 
-fn of_line(file: &str, name: &str) -> Option<u64> {
-    kilobytes(&read_at_once(file).ok()?, name)
+fn read_proc_field(file: &str, name: &str) -> Option<u64> {
+    parse_kb_field(&read_proc_file(file).ok()?, name)
 }
 
-fn read_at_once(file: &str) -> io::Result<String> {
+fn read_proc_file(file: &str) -> io::Result<String> {
     let mut text = String::with_capacity(FILE_BYTES);
     File::open(file)?.read_to_string(&mut text)?;
     Ok(text)
 }
 
-/// The bytes of a line like `VmRSS:     1234 kB`.
-fn kilobytes(text: &str, name: &str) -> Option<u64> {
+/// Parses a line like `VmRSS:     1234 kB` and returns the value in bytes.
+fn parse_kb_field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Files that may hold a limit of this process: of its group, and of all above it, which bound it as well. In a container its
-/// group is the root of what it sees.
+/// Returns the files that may hold a memory limit for this process: those of its control group and of all ancestors. In
+/// a container, the process's control group appears as the root.
 fn limit_files(groups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in groups.lines() {
@@ -108,8 +112,8 @@ fn limit_files(groups: &str) -> Vec<PathBuf> {
     files
 }
 
-/// A limit in bytes; `None` when there is none. Version 1 says that with a number beyond all machines.
-fn limit(text: &str) -> Option<u64> {
+/// Parses a limit in bytes. Returns `None` for "unlimited", which cgroup v1 expresses as a huge number.
+fn parse_limit(text: &str) -> Option<u64> {
     text.trim().parse().ok().filter(|bytes| (1..=1 << 60).contains(bytes))
 }
 
@@ -118,15 +122,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_kilobytes_is_read_and_anything_else_is_not() {
+    fn parses_only_valid_kilobyte_fields() {
         let status = "Name:\tquorate\nVmRSS:\t   10 kB\nVmSize: 99 kB\n";
-        assert_eq!(kilobytes(status, "VmRSS:"), Some(10_240));
-        assert_eq!(kilobytes(status, "VmSwap:"), None);
-        assert_eq!(kilobytes("VmRSS: many kB", "VmRSS:"), None);
+        assert_eq!(parse_kb_field(status, "VmRSS:"), Some(10_240));
+        assert_eq!(parse_kb_field(status, "VmSwap:"), None);
+        assert_eq!(parse_kb_field("VmRSS: many kB", "VmRSS:"), None);
     }
 
     #[test]
-    fn the_limits_of_all_groups_above_this_one_count() {
+    fn limits_of_ancestor_cgroups_apply() {
         let files = |text: &str| -> Vec<String> {
             limit_files(text).into_iter().map(|file| file.display().to_string()).collect()
         };
@@ -137,21 +141,21 @@ mod tests {
             ["/sys/fs/cgroup/memory/x/memory.limit_in_bytes", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
         assert_eq!(files("5:cpu,cpuacct:/x\n4:memory:/x\n"), first);
         assert_eq!(
-            (limit("1073741824\n"), limit("max\n"), limit("9223372036854771712")),
+            (parse_limit("1073741824\n"), parse_limit("max\n"), parse_limit("9223372036854771712")),
             (Some(1 << 30), None, None)
         );
     }
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn this_process_uses_some_memory_and_less_than_there_is() {
+    fn memory_use_is_positive_and_below_the_limit() {
         let MemoryUse { used_bytes, limit_bytes } = SystemMemory::default().read();
         assert!(used_bytes > 100 << 10 && used_bytes < limit_bytes, "{used_bytes} of {limit_bytes}");
     }
 
     #[test]
     #[cfg(target_env = "gnu")]
-    fn what_was_freed_below_what_is_used_goes_back_to_the_system() {
+    fn trim_releases_freed_memory_inside_the_heap() {
         let used = || SystemMemory::default().read().used_bytes;
         let boxes: Vec<Box<[u8]>> = (0..32_768).map(|_| vec![1; 2_048].into()).collect();
         let _used = vec![1_u8; 2_048];

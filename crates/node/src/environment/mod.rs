@@ -1,4 +1,5 @@
-//! Where a node touches the world. Production and simulation differ in these values and in nothing else.
+//! A node's interfaces to the outside: disk, network, clock, randomness and memory. Production and simulation differ
+//! only in these.
 
 mod files;
 mod memory;
@@ -10,31 +11,31 @@ use quorate_types::{Clock, Entropy, Memory};
 use quorate_wire::{Connect, Listen, ServerTls};
 use std::sync::Arc;
 
-/// The world as handed to [`crate::Node::start`].
+/// The external resources that [`crate::Node::start`] uses.
 #[derive(Clone)]
 pub struct Environment {
     /// The data directory: log segments, snapshots, identity.
     pub disk: Arc<dyn Disk>,
     /// Opens the ordered store of rows in that directory.
     pub store: Arc<dyn OpenStore>,
-    /// Binds addresses.
+    /// Binds the listen addresses.
     pub listen: Arc<dyn Listen>,
     /// The most connections that each port keeps open. Connections are open files, and the log needs some of those.
     pub port_connections_max: usize,
-    /// Secures the port for clients; `None`: plain text.
+    /// TLS for the client port. `None` means plain text.
     pub client_tls: Option<ServerTls>,
-    /// Secures the port for peers; `None`: plain text.
+    /// TLS for the peer port. `None` means plain text.
     pub peer_tls: Option<ServerTls>,
-    /// Checks tokens; `None`: none is taken.
+    /// The keys for verifying tokens. If `None`, tokens are not accepted.
     pub token_keys: Option<TokenKeys>,
-    /// Dials the addresses of peers.
+    /// Connects to peers.
     pub connect: Arc<dyn Connect>,
-    /// Dials the collector of traces.
+    /// Connects to the trace collector.
     pub collector: Arc<dyn Connect>,
-    /// The wall clock. Monotonic time is tokio's.
+    /// The wall clock. Monotonic time comes from Tokio.
     pub clock: Arc<dyn Clock>,
     /// Randomness: incarnations, cluster ids, jitter.
     pub entropy: Arc<dyn Entropy>,
-    /// How much memory this process has and uses.
+    /// Reports the memory use and memory limit of this process.
     pub memory: Arc<dyn Memory>,
 }

@@ -1,4 +1,4 @@
-//! The world of production: files, sled, TCP, the system's clock and randomness.
+//! The production environment: real files, sled, TCP, and the system's clock and randomness.
 
 use super::files;
 use super::memory::SystemMemory;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 
-/// Beside the log, in a directory of its own: sled keeps several files.
+/// The subdirectory of the data directory in which sled keeps its files.
 const STORE: &str = "store";
 
 /// The wall clock of this machine.
@@ -22,9 +22,12 @@ const STORE: &str = "store";
 pub struct SystemClock;
 
 impl Clock for SystemClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the seam that the rule points to")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this implements the trait that the lint tells callers to use"
+    )]
     fn now(&self) -> Millis {
-        // A clock before 1970 is as wrong as one at 1970.
+        // A clock before 1970 is wrong anyway, so treat it as 1970.
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Millis::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
@@ -33,33 +36,35 @@ impl Clock for SystemClock {
 struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
-    #[expect(clippy::disallowed_methods, reason = "this is the seam that the rule points to")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this implements the trait that the lint tells callers to use"
+    )]
     fn next_u64(&self) -> u64 {
         rand::rng().random()
     }
 }
 
-/// What of this machine cannot be used.
+/// Why the production environment cannot be set up.
 #[derive(Debug, Error)]
 pub enum EnvironmentError {
-    /// The data directory.
+    /// The data directory cannot be opened.
     #[error(transparent)]
     Disk(#[from] DiskOpenError),
-    /// A certificate or a key.
+    /// A TLS certificate or key cannot be loaded.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The keys of tokens.
+    /// The keys for verifying tokens cannot be loaded.
     #[error(transparent)]
     TokenKeys(#[from] TokenKeysError),
 }
 
 impl Environment {
-    /// The machine that this process runs on, with `data_dir` as the data directory: created when it is not
-    /// there, and locked for this process, which may then have as many files open as the system grants it. Certificates are those
-    /// that `config` names.
+    /// Sets up the production environment. Creates `data_dir` if it does not exist, and locks it for this process. Also
+    /// raises the limit on open files, and loads the certificates and keys that `config` names.
     ///
     /// # Errors
-    /// When the directory is another process's, or cannot be used; when a certificate cannot.
+    /// If the directory is locked by another process or is unusable, or if a certificate or key cannot be loaded.
     pub fn production(data_dir: &Path, config: &Config) -> Result<Self, EnvironmentError> {
         let client_tls = config.tls.client(config.auth.enabled).map(ServerTls::new).transpose()?;
         let auth = &config.auth;

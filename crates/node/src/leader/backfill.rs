@@ -1,45 +1,48 @@
-//! Backfill: finding the stored messages that a subscription selects.
+//! Backfill: the leader finds the stored messages that match a subscription's bindings.
 //!
-//! Applying an entry reads no message bodies. So where a subscription starts in the past, or filters by headers, the leader reads
-//! the topic's messages and proposes which of them the subscription gets, one step at a time. The state machine refuses a step if the
-//! subscription has changed since, and the leader looks again.
+//! The state machine never reads message bodies. So if a subscription starts in the past, or filters by headers, the
+//! leader reads the topic's messages and proposes which of them the subscription gets. Each *scan* covers a bounded
+//! range of one topic for one subscription. If the subscription has changed since, the state machine refuses the result
+//! and the leader scans again.
 //!
-//! A subscription that filters by headers waits for this with every message that is published. So a step starts as soon as an entry
-//! needs it, and the steps of several subscriptions are proposed together, so that they share one entry.
+//! With a header filter, every published message waits for a scan before it is delivered. Scanning therefore starts
+//! as soon as a scan is pending. One *step* runs the scans of several subscriptions and proposes their results
+//! together, so that they share one log entry.
 
 use super::block_work::{BlockWork, Proposal};
-use crate::data::delivery::{Cutter, Messages};
-use crate::data::message_options::options_of;
+use crate::data::delivery::{MessageReader, MessageSource};
+use crate::data::message_options::routing_options;
 use quorate_consensus::Group;
 use quorate_machine::{Match, MessageOptions, Op, Scan};
-use quorate_types::{Reason, Refusal, Rope, SubscriptionId, TopicId, probe};
+use quorate_types::{Reason, Refusal, Rope, SubscriptionId, TopicId, simulation};
 use quorate_wire as wire;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
 
-/// Messages that one look reads, so that others do not wait long for it.
+/// Maximum number of messages per scan, so that other subscriptions do not wait long.
 const STEP_MESSAGES_MAX: u64 = 10_000;
-/// Bytes that one look reads. A step stops after the look that reaches this many.
+/// Maximum bytes per scan. A step also ends after the scan with which its total reaches this size.
 const STEP_BYTES_MAX: usize = 4 << 20;
-/// Looks that are proposed together.
-const STEP_LOOKS_MAX: usize = 64;
+/// Maximum number of scans that are proposed together.
+const STEP_SCANS_MAX: usize = 64;
 
 /// The backfill of one group's subscriptions during one term.
 pub(crate) struct Backfill {
     group: Group,
-    messages: Arc<dyn Messages>,
-    cutter: Cutter,
+    messages: Arc<dyn MessageSource>,
+    reader: MessageReader,
+    /// True while a subscription waits for a scan.
     scans: watch::Receiver<bool>,
-    /// The subscription that was looked at last.
+    /// The topic and subscription of the last scan. The next step continues after them.
     after: Option<(TopicId, SubscriptionId)>,
 }
 
 impl Backfill {
-    pub(crate) fn new(group: &Group, messages: Arc<dyn Messages>) -> Self {
-        let cutter = Cutter::new(Arc::clone(&messages));
-        Self { group: group.clone(), messages, cutter, scans: group.scans(), after: None }
+    pub(crate) fn new(group: &Group, messages: Arc<dyn MessageSource>) -> Self {
+        let reader = MessageReader::new(Arc::clone(&messages));
+        Self { group: group.clone(), messages, reader, scans: group.scan_pending(), after: None }
     }
 }
 
@@ -49,13 +52,13 @@ impl BlockWork for Backfill {
     }
 
     async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        let scans = self.group.read(|m| m.shard().map(|shard| shard.scans(self.after, STEP_LOOKS_MAX)));
+        let scans = self.group.read(|m| m.shard().map(|shard| shard.scans(self.after, STEP_SCANS_MAX)));
         let (mut proposals, mut read) = (Vec::new(), 0);
         for scan in scans.unwrap_or_default() {
             self.after = Some((scan.topic, scan.subscription));
-            let look = look(&*self.messages, &mut self.cutter, scan).await?;
-            read += look.bytes;
-            proposals.push(Proposal { op: look.op, fragment: Rope::new() });
+            let result = run_scan(&*self.messages, &mut self.reader, scan).await?;
+            read += result.bytes;
+            proposals.push(Proposal { op: result.op, fragment: Rope::new() });
             if read >= STEP_BYTES_MAX {
                 break;
             }
@@ -68,9 +71,9 @@ impl BlockWork for Backfill {
     }
 }
 
-/// Which of the next messages of a topic a subscription gets.
+/// The result of one scan: an operation that lists the matching messages.
 #[derive(Debug)]
-struct Look {
+struct ScanResult {
     op: Op,
     /// Size of the messages that were read.
     bytes: usize,
@@ -80,18 +83,22 @@ struct Look {
 ///
 /// # Errors
 /// When a block cannot be read, or was deleted in the meantime.
-async fn look(messages: &dyn Messages, cutter: &mut Cutter, scan: Scan) -> Result<Look, Refusal> {
+async fn run_scan(
+    messages: &dyn MessageSource,
+    reader: &mut MessageReader,
+    scan: Scan,
+) -> Result<ScanResult, Refusal> {
     let Scan { topic, subscription, version, from, to, selectors } = scan;
     let count = (to - from).min(STEP_MESSAGES_MAX);
-    let cut = cutter.cut(topic, from, count, STEP_BYTES_MAX).await?;
+    let range = reader.read(topic, from, count, STEP_BYTES_MAX).await?;
     let mut matches: Vec<Match> = Vec::new();
-    for piece in &cut.pieces {
-        for (offset, message) in (piece.first()..).zip(&piece.run.messages) {
-            let (subject, options) = match &piece.routed_by {
+    for run in &range.runs {
+        for (offset, message) in (run.first()..).zip(&run.run.messages) {
+            let (subject, options) = match &run.routed_by {
                 Some(name) => (name.as_str(), MessageOptions::default()),
                 None => {
                     let view = wire::message_view(message)?;
-                    (view.subject, options_of(&view)?)
+                    (view.subject, routing_options(&view)?)
                 }
             };
             if !selectors.iter().any(|selector| selector.matches(subject, wire::headers(message))) {
@@ -104,35 +111,38 @@ async fn look(messages: &dyn Messages, cutter: &mut Cutter, scan: Scan) -> Resul
                 _ => matches.push(Match { offset, count: 1, options }),
             }
         }
-        // A thousand filters for ten thousand messages must not keep others waiting.
+        // Matching up to 1,000 filters against 10,000 messages must not starve other tasks.
         tokio::task::yield_now().await;
     }
-    // Blocks that are wanted are held. If one was not there, the subscription is somewhere else by now, or a message would be
-    // taken for one that nobody wants.
-    let kept = messages.locate(topic, from, cut.end - from).slices;
-    let looked: u64 = cut.pieces.iter().map(|piece| piece.end() - piece.first()).sum();
-    if kept.iter().map(|slice| u64::from(slice.count)).sum::<u64>() != looked {
-        let text = format!("messages {from} to {} of topic {topic} are not all there: look again", cut.end);
+    // The state machine retains the blocks that a backfill needs, so a missing block means that the subscription has
+    // changed. Fail and scan again: otherwise unread messages would be treated as non-matching.
+    let retained = messages.locate(topic, from, range.end - from).slices;
+    let scanned_count: u64 = range.runs.iter().map(|run| run.end() - run.first()).sum();
+    if retained.iter().map(|slice| u64::from(slice.count)).sum::<u64>() != scanned_count {
+        let text = format!(
+            "some of messages {from} to {} of topic {topic} could not be read: scan again",
+            range.end
+        );
         return Err(Refusal::new(Reason::NotReady, text));
     }
-    probe::sometimes("late subscription looked after");
-    if looked > 0 && selectors.iter().any(|selector| selector.headers.is_some()) {
-        probe::sometimes("messages selected by their headers");
-        if probe::planted("a message is not looked at for its headers") {
+    simulation::reached("backfill scan completed");
+    if scanned_count > 0 && selectors.iter().any(|selector| selector.headers.is_some()) {
+        simulation::reached("messages selected by their headers");
+        if simulation::bug_enabled("a header scan misses a message") {
             matches.pop();
         }
     }
-    if probe::planted("a late subscription misses a message") {
+    if simulation::bug_enabled("a backfill misses a message") {
         matches.pop();
     }
-    let bytes = cut.pieces.iter().map(|piece| piece.bytes).sum();
-    Ok(Look { op: Op::Route { topic, subscription, version, from, to: cut.end, matches }, bytes })
+    let bytes = range.runs.iter().map(|run| run.bytes).sum();
+    Ok(ScanResult { op: Op::Backfill { topic, subscription, version, from, to: range.end, matches }, bytes })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::delivery::Located;
+    use crate::data::delivery::MessageLocations;
     use bytes::Bytes;
     use futures::future::BoxFuture;
     use quorate_machine::{BlockSlice, Death, DeathReason, Provenance, block};
@@ -142,11 +152,11 @@ mod tests {
     };
     use quorate_wire::v1;
 
-    /// A topic with five messages from offset 10 on, in one block, which may be gone.
+    /// A topic with five messages at offsets 10 to 14, in one block. The block is `None` if it was deleted.
     struct Fake {
         block: Option<Bytes>,
-        /// They are dead letters.
-        letter: Option<Provenance>,
+        /// If set, the messages are dead letters with this provenance.
+        dead_letter: Option<Provenance>,
     }
 
     impl Fake {
@@ -155,12 +165,12 @@ mod tests {
                 let message = v1::Message { subject: subject.to_owned(), ..v1::Message::default() };
                 prost::Message::encode_to_vec(&message)
             };
-            Arc::new(Self { block: Some(block::fragment(&subjects.map(message))), letter: None })
+            Arc::new(Self { block: Some(block::fragment(&subjects.map(message))), dead_letter: None })
         }
     }
 
-    impl Messages for Fake {
-        fn locate(&self, _: TopicId, offset: u64, count: u64) -> Located {
+    impl MessageSource for Fake {
+        fn locate(&self, _: TopicId, offset: u64, count: u64) -> MessageLocations {
             let (from, to) = (offset.max(10), (offset + count).min(15));
             let of = |n: u64| u32::try_from(n).unwrap();
             let slice = |()| BlockSlice {
@@ -169,10 +179,10 @@ mod tests {
                 slot: of(from - 10),
                 offset: from,
                 count: of(to - from),
-                stamp: Millis::new(0),
-                provenance: self.letter.clone().map(Box::new),
+                timestamp: Millis::new(0),
+                provenance: self.dead_letter.clone().map(Box::new),
             };
-            Located {
+            MessageLocations {
                 topic: Some("t".into()),
                 slices: (from < to).then_some(()).map(slice).into_iter().collect(),
             }
@@ -183,31 +193,31 @@ mod tests {
         }
     }
 
-    async fn looked(replica: Arc<Fake>, filters: &[&str], (from, to): (u64, u64)) -> Result<Op, Refusal> {
+    async fn scan_with(replica: Arc<Fake>, filters: &[&str], (from, to): (u64, u64)) -> Result<Op, Refusal> {
         let selectors = filters.iter().map(|filter| Filter::parse(filter).unwrap().into()).collect();
         let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
         let scan = Scan { topic, subscription, version: 3, from, to, selectors };
-        look(&*replica, &mut Cutter::new(replica.clone()), scan).await.map(|look| look.op)
+        run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan).await.map(|result| result.op)
     }
 
-    fn found(from: u64, to: u64, matches: &[(u64, u64)]) -> Op {
+    fn route_op(from: u64, to: u64, matches: &[(u64, u64)]) -> Op {
         let options = MessageOptions::default();
         let found = |(offset, count): &(u64, u64)| Match { offset: *offset, count: *count, options };
         let matches = matches.iter().map(found).collect();
         let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
-        Op::Route { topic, subscription, version: 3, from, to, matches }
+        Op::Backfill { topic, subscription, version: 3, from, to, matches }
     }
 
     #[tokio::test]
-    async fn messages_that_follow_each_other_are_one_match_whichever_filter_selects_them() {
+    async fn consecutive_matching_messages_form_one_match() {
         let replica = Fake::new(["a.x", "b", "c", "b", "c"]);
-        let looked = |filters: &'static [&str], range| looked(Arc::clone(&replica), filters, range);
-        assert_eq!(looked(&["a.*", "b"], (10, 15)).await, Ok(found(10, 15, &[(10, 2), (13, 1)])));
-        assert_eq!(looked(&["b"], (11, 13)).await, Ok(found(11, 13, &[(11, 1)])));
-        assert_eq!(looked(&["d"], (10, 15)).await, Ok(found(10, 15, &[])));
+        let scan_with = |filters: &'static [&str], range| scan_with(Arc::clone(&replica), filters, range);
+        assert_eq!(scan_with(&["a.*", "b"], (10, 15)).await, Ok(route_op(10, 15, &[(10, 2), (13, 1)])));
+        assert_eq!(scan_with(&["b"], (11, 13)).await, Ok(route_op(11, 13, &[(11, 1)])));
+        assert_eq!(scan_with(&["d"], (10, 15)).await, Ok(route_op(10, 15, &[])));
     }
 
-    fn letter() -> Provenance {
+    fn dead_letter() -> Provenance {
         let death = Death {
             subscription: SubscriptionName::parse("packing").unwrap(),
             reason: DeathReason::Rejected,
@@ -221,16 +231,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn dead_letters_are_selected_by_who_gave_them_up() {
+    async fn dead_letters_match_by_source_subscription() {
         let block = Fake::new(["a.x", "b", "c", "b", "c"]).block.clone();
-        let replica = Arc::new(Fake { block, letter: Some(letter()) });
-        let looked = |filters: &'static [&str]| looked(Arc::clone(&replica), filters, (10, 15));
-        assert_eq!(looked(&["packing"]).await, Ok(found(10, 15, &[(10, 5)])));
-        assert_eq!(looked(&["b"]).await, Ok(found(10, 15, &[])));
+        let replica = Arc::new(Fake { block, dead_letter: Some(dead_letter()) });
+        let scan_with = |filters: &'static [&str]| scan_with(Arc::clone(&replica), filters, (10, 15));
+        assert_eq!(scan_with(&["packing"]).await, Ok(route_op(10, 15, &[(10, 5)])));
+        assert_eq!(scan_with(&["b"]).await, Ok(route_op(10, 15, &[])));
     }
 
     #[tokio::test]
-    async fn headers_are_looked_at_also_those_that_are_added_to_a_dead_letter() {
+    async fn header_filters_also_see_dead_letter_headers() {
         let header = |name: &str, value: &str| v1::Header {
             name: name.to_owned(),
             value: Bytes::copy_from_slice(value.as_bytes()),
@@ -245,27 +255,34 @@ mod tests {
             message(vec![]),
             message(vec![]),
         ];
-        let looked = |rule, names: &'static [(&str, &str)], letter: Option<Provenance>| {
-            let replica = Arc::new(Fake { block: Some(block::fragment(&bodies)), letter });
+        let scan_with = |rule, names: &'static [(&str, &str)], dead_letter: Option<Provenance>| {
+            let replica = Arc::new(Fake { block: Some(block::fragment(&bodies)), dead_letter });
             let pairs =
                 names.iter().map(|(name, value)| ((*name).to_owned(), Bytes::from_static(value.as_bytes())));
             let headers = HeaderMatch::new(rule, pairs).ok();
             let selectors = vec![Selector { filter: Filter::parse("#").unwrap(), headers }];
             let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
             let scan = Scan { topic, subscription, version: 3, from: 10, to: 15, selectors };
-            async move { look(&*replica, &mut Cutter::new(replica.clone()), scan).await.map(|look| look.op) }
+            async move {
+                run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan)
+                    .await
+                    .map(|result| result.op)
+            }
         };
         let both = &[("k", "v"), ("j", "w")];
-        assert_eq!(looked(MatchRule::All, both, None).await, Ok(found(10, 15, &[(10, 1)])));
-        assert_eq!(looked(MatchRule::Any, both, None).await, Ok(found(10, 15, &[(10, 2)])));
+        assert_eq!(scan_with(MatchRule::All, both, None).await, Ok(route_op(10, 15, &[(10, 1)])));
+        assert_eq!(scan_with(MatchRule::Any, both, None).await, Ok(route_op(10, 15, &[(10, 2)])));
         let reason = &[("quorate-dead-letter-reason", "rejected")];
-        assert_eq!(looked(MatchRule::Any, reason, None).await, Ok(found(10, 15, &[])));
-        assert_eq!(looked(MatchRule::Any, reason, Some(letter())).await, Ok(found(10, 15, &[(10, 5)])));
+        assert_eq!(scan_with(MatchRule::Any, reason, None).await, Ok(route_op(10, 15, &[])));
+        assert_eq!(
+            scan_with(MatchRule::Any, reason, Some(dead_letter())).await,
+            Ok(route_op(10, 15, &[(10, 5)]))
+        );
     }
 
     #[tokio::test]
-    async fn a_block_that_is_gone_is_not_taken_for_one_that_nobody_wants() {
-        let refused = looked(Arc::new(Fake { block: None, letter: None }), &["b"], (10, 15)).await;
+    async fn missing_block_fails_the_scan() {
+        let refused = scan_with(Arc::new(Fake { block: None, dead_letter: None }), &["b"], (10, 15)).await;
         assert_eq!(refused.map_err(|refusal| refusal.reason), Err(Reason::NotReady));
     }
 }

@@ -1,12 +1,13 @@
-//! The loop that all of a leader's background work on stored messages shares.
+//! The loop shared by all background tasks in which a leader works on stored messages.
 //!
-//! Applying an entry reads no message bodies. So the leader reads them: to find the messages that a new subscription selects, to
-//! copy what compaction keeps, and to merge small blocks. It proposes what it found, and the state machine accepts a proposal only
-//! if nothing that the leader read has changed since.
+//! The state machine never reads message bodies, so the leader reads them: to find the messages that match a new
+//! subscription, to copy the messages that compaction retains, and to merge small blocks. The leader proposes the
+//! result. The state machine accepts it only if the data that the leader read has not changed since.
 
 use crate::data::gateway::Gateway;
+use bytes::{Bytes, BytesMut};
 use quorate_consensus::Group;
-use quorate_machine::Op;
+use quorate_machine::{Op, block};
 use quorate_types::{Refusal, Rope};
 use std::time::Duration;
 use tokio::sync::watch::error::RecvError;
@@ -14,8 +15,10 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Wait after a step that failed.
+/// The delay after a failed step.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// Maximum bytes that one step writes, unless its first block is larger: a quarter of the largest entry.
+pub(super) const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// One term in which this node leads a group.
 pub(crate) struct Term {
@@ -26,9 +29,9 @@ pub(crate) struct Term {
 }
 
 impl Term {
-    /// Whether this node stops, or no longer leads the group in this term.
-    pub(crate) fn is_over(&self) -> bool {
-        !self.group.leadership().borrow().is_mine_in(self.number) || self.stop.is_cancelled()
+    /// Returns whether this node is stopping, or no longer leads the group in this term.
+    pub(crate) fn has_ended(&self) -> bool {
+        !self.group.leadership().borrow().is_leader_in(self.number) || self.stop.is_cancelled()
     }
 }
 
@@ -39,28 +42,35 @@ pub(crate) struct Proposal {
     pub(crate) fragment: Rope,
 }
 
+/// Appends messages as one fragment, and returns the fragment's size in bytes.
+pub(super) fn append_fragment(fragments: &mut BytesMut, bodies: &[Bytes]) -> u32 {
+    let before = fragments.len();
+    block::append_fragment(fragments, bodies);
+    u32::try_from(fragments.len() - before).unwrap_or(u32::MAX)
+}
+
 /// Background work that reads stored messages and proposes operations about them, one bounded step at a time.
 pub(crate) trait BlockWork {
-    /// Waits until there may be something to do.
+    /// Waits until there may be work.
     ///
     /// # Errors
     /// When the group has stopped on this node.
     fn ready(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send;
 
-    /// Reads the messages of one step and returns the proposals, which are made together. Empty if there is no work.
+    /// Reads the messages of one step and returns the operations to propose together. Empty if there is no work.
     ///
     /// # Errors
     /// When a block cannot be read. The step is repeated.
     fn step(&mut self) -> impl Future<Output = Result<Vec<Proposal>, Refusal>> + Send;
 
-    /// How long to wait before the next step. `proposed`: whether the last step had something to propose.
+    /// Returns how long to wait before the next step. `proposed` is true if the last step proposed anything.
     fn pause(&mut self, proposed: bool) -> Duration;
 }
 
-/// Works until the term ends. Never returns: the caller drops this future when the term ends.
+/// Runs steps until the term ends. Never returns: the caller drops this future when the term ends.
 pub(crate) async fn run(mut work: impl BlockWork, gateway: &Gateway, term: &Term) {
-    while work.ready().await.is_ok() && !term.is_over() {
-        // Reading takes the machine's lock: entries are applied between two steps.
+    while work.ready().await.is_ok() && !term.has_ended() {
+        // Reading takes the state machine's lock. Yield so that entries can be applied between steps.
         yield_now().await;
         let pause = match step(&mut work, gateway, &term.group).await {
             Ok(proposed) => work.pause(proposed),

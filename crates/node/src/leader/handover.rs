@@ -1,17 +1,18 @@
-//! Handing the leadership of a group over to another node.
+//! Transfers the leadership of a group to another node.
 
 use crate::cluster::liveness::Liveness;
 use crate::cluster::state::ClusterState;
 use quorate_consensus::{Group, GroupStatus};
 use quorate_types::{NodeId, Voter};
 
-/// A replica that lacks no more entries than this counts as caught up: the rest arrives with the change of leader or voters.
+/// A replica that lags by at most this many entries counts as caught up. It receives the rest during the change of
+/// leader or voters.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
-/// Asks other voters to take over groups that this node leads. Clone handle.
+/// Asks other voters to take over groups that this node leads. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Handover {
-    /// This node.
+    /// This node's ID.
     pub(crate) me: NodeId,
     pub(crate) state: ClusterState,
     pub(crate) liveness: Liveness,
@@ -23,7 +24,8 @@ impl Handover {
         self.to(group, |_| true).await;
     }
 
-    /// Asks one of the wanted voters. Nodes that are silent or being drained are asked only if there is no other.
+    /// Asks the best voter that passes the filter to take over. A silent or draining node is chosen only if there is no
+    /// other.
     pub(crate) async fn to(&self, group: &Group, wanted: impl Fn(&Voter) -> bool) {
         let status = group.status();
         let others = status.members.voters.iter().filter(|v| v.node != self.me && wanted(v));
@@ -41,7 +43,7 @@ impl Handover {
 }
 
 /// Whether a replica has nearly all entries that the leader has.
-pub(crate) fn caught_up(status: &GroupStatus, voter: Voter) -> bool {
+pub(crate) fn is_caught_up(status: &GroupStatus, voter: Voter) -> bool {
     let matched = status.matched.get(&voter).copied().flatten();
     matched.is_some_and(|at| at + CAUGHT_UP_ENTRIES >= status.last.unwrap_or_default())
 }

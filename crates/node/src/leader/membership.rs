@@ -1,38 +1,40 @@
-//! Changes of a group's members.
+//! Reconciles a group's Raft membership with its placement in group 0.
 //!
-//! Group 0 says on which nodes a group's voters should be, and which incarnation of each node counts. The leader adds missing nodes
-//! as learners, and makes them voters when they have caught up. It makes one change at a time, so that the group never has fewer live
-//! voters than it needs (DESIGN §2.10, §6.1).
+//! Group 0 records which nodes should be a group's voters, and the current incarnation of each node. The leader adds
+//! missing nodes as learners, and promotes them when they have caught up. It makes one change at a time, so that the
+//! group always keeps enough live voters.
 
-use super::handover::{Handover, caught_up};
+use super::handover::{Handover, is_caught_up};
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use quorate_consensus::Group;
 use quorate_machine::NodeRecord;
-use quorate_types::{GroupId, NodeId, Voter, probe};
+use quorate_types::{GroupId, NodeId, Voter, simulation};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the leader waits for a current view of group 0 before it changes members. While group 0 has no majority, it has other work.
-const PLACEMENT_WITHIN: Duration = Duration::from_millis(500);
+/// How long the leader waits for an up-to-date view of group 0 before a change. Short, because the leader's other work
+/// must continue while group 0 has no majority.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A change that brings a group closer to the members that group 0 asks for.
+/// One change that brings a group closer to its desired membership.
 enum Step {
-    /// Other voters or learners.
+    /// Change the voters or learners.
     Members(Change),
     /// A member has a new address.
     Address(Voter, String),
 }
 
-/// Makes one change towards the members that group 0 asks for. Returns whether there was nothing to change.
-pub(crate) async fn correct(group: &Group, gateway: &Gateway, handover: &Handover) -> bool {
+/// Makes one change towards the desired membership. Returns true if no change was needed.
+pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Handover) -> bool {
     let state = &handover.state;
     if next_step(group, state).is_none() {
         return true;
     }
-    // A leader that has missed a move would take back a voter whose node deletes its replica as soon as it hears of the move.
-    if gateway.current(GroupId::SYSTEM, Instant::now() + PLACEMENT_WITHIN).await.is_err() {
+    // With a stale placement, the leader could re-add a voter whose node deletes its replica as soon as it learns of
+    // the move.
+    if gateway.current_replica(GroupId::SYSTEM, Instant::now() + PLACEMENT_TIMEOUT).await.is_err() {
         return false;
     }
     let Some(step) = next_step(group, state) else { return false };
@@ -44,14 +46,15 @@ pub(crate) async fn correct(group: &Group, gateway: &Gateway, handover: &Handove
         Step::Members(Change::SetVoters(voters)) => {
             let (me, members) = (gateway.me(), group.members());
             if !voters.contains(&me) && members.voters.iter().any(|v| voters.contains(v)) {
-                // A leader without a vote would lead until the change is committed, and then leave the group without a leader.
+                // A leader that removes itself would lead until the change is committed, and then leave the group
+                // without a leader.
                 tracing::info!(group = %group.id(), "handing over leadership: this node stops voting in the group");
-                probe::sometimes("leader handed over because its vote goes");
+                simulation::reached("leader handed over because its vote goes");
                 handover.to(group, |voter| voters.contains(voter)).await;
                 return false;
             }
             tracing::info!(group = %group.id(), ?voters, "changing the voters");
-            probe::sometimes("learner promoted");
+            simulation::reached("learner promoted");
             group.change_voters(voters).await
         }
         Step::Members(Change::RemoveLearner(voter)) => group.remove_learner(voter).await,
@@ -63,13 +66,14 @@ pub(crate) async fn correct(group: &Group, gateway: &Gateway, handover: &Handove
     false
 }
 
-/// The next change by group 0 as this node has it. `None` if the members are as group 0 asks.
+/// Returns the next change according to this node's replica of group 0, or `None` if the membership is as desired.
 fn next_step(group: &Group, state: &ClusterState) -> Option<Step> {
     let members = group.members();
-    let wanted = wanted(state, group.id(), &members.voting_nodes())?;
+    let wanted = desired_members(state, group.id(), &members.voting_nodes())?;
     let status = group.status();
-    let change =
-        next_change(&members.voters, &members.learners, members.changing, &wanted, |v| caught_up(&status, v));
+    let change = next_change(&members.voters, &members.learners, members.changing, &wanted, |v| {
+        is_caught_up(&status, v)
+    });
     let moved = || {
         wanted.voters.iter().chain(&wanted.learners).find_map(|r| {
             let known = members.addresses.get(&r.voter())?;
@@ -79,8 +83,9 @@ fn next_step(group: &Group, state: &ClusterState) -> Option<Step> {
     change.map(Step::Members).or_else(moved)
 }
 
-/// The members that a group should have. Every node has a replica of group 0, so that it knows where everything is, but few vote.
-fn wanted(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> Option<Wanted> {
+/// Returns a group's desired membership. Every node has a replica of group 0, so that it knows all placements, but only
+/// a few vote in it.
+fn desired_members(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> Option<DesiredMembers> {
     state.read(|system| {
         let voters = if group == GroupId::SYSTEM {
             system.system_voters(voting)
@@ -90,7 +95,7 @@ fn wanted(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> Option<Wan
         let votes = |r: &NodeRecord| voters.contains(&r.node);
         let (voters, others): (Vec<_>, Vec<_>) = system.nodes().into_iter().partition(votes);
         let learners = if group == GroupId::SYSTEM { others } else { Vec::new() };
-        Some(Wanted { voters, learners })
+        Some(DesiredMembers { voters, learners })
     })?
 }
 
@@ -99,33 +104,36 @@ fn wanted(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> Option<Wan
 pub(crate) enum Change {
     /// Replicate to this node, which does not vote.
     AddLearner(NodeRecord),
-    /// Make these, and only these, the voters.
+    /// Replace the set of voters.
     SetVoters(BTreeSet<Voter>),
-    /// Stop replicating to a learner that nobody waits for: a disk that was lost before it was promoted.
+    /// Stop replicating to a learner that is no longer wanted, for example because its disk was lost before it was
+    /// promoted.
     RemoveLearner(Voter),
 }
 
-/// Who should belong to a group.
+/// The members that a group should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
-    /// Who votes.
+pub(crate) struct DesiredMembers {
+    /// The nodes that should vote.
     pub(crate) voters: Vec<NodeRecord>,
-    /// Who only listens.
+    /// The nodes that should receive the log without voting.
     pub(crate) learners: Vec<NodeRecord>,
 }
 
-/// The next change that brings the group to one up-to-date replica on each node that is wanted.
+/// Returns the next change towards one up-to-date replica on each desired node.
 ///
-/// Votes move when all new voters have caught up, in one change: in between there are never fewer than before, nor an even
-/// number for long. Only a node that has lost its disk takes the vote of its former life by itself: that one is gone.
+/// The voters are replaced in a single change, once all new voters have caught up. So the group never has fewer voters
+/// than before, nor an even number for long. The exception is a node that lost its disk: its new incarnation replaces
+/// the old one without waiting for other learners, because the old one is gone.
 ///
-/// `changing`: a change of the voters has begun and not ended. `caught_up` says of a learner whether it has what the leader has, near enough.
+/// `changing` is true while a change of voters is in progress. `is_caught_up` returns whether a learner has nearly all of
+/// the leader's entries.
 #[must_use]
 pub(crate) fn next_change(
     voters: &BTreeSet<Voter>,
     learners: &BTreeSet<Voter>,
     changing: bool,
-    wanted: &Wanted,
+    wanted: &DesiredMembers,
     caught_up: impl Fn(Voter) -> bool,
 ) -> Option<Change> {
     let is_known = |r: &&NodeRecord| voters.contains(&r.voter()) || learners.contains(&r.voter());
@@ -137,20 +145,21 @@ pub(crate) fn next_change(
     if !target.is_empty() && target.iter().all(ready) && (changing || target != *voters) {
         return Some(Change::SetVoters(target));
     }
-    let reborn = |v: &&Voter| !voters.contains(*v) && voters.iter().any(|old| old.node == v.node) && ready(v);
-    if let Some(voter) = target.iter().find(reborn) {
+    let is_new_incarnation =
+        |v: &&Voter| !voters.contains(*v) && voters.iter().any(|old| old.node == v.node) && ready(v);
+    if let Some(voter) = target.iter().find(is_new_incarnation) {
         let others = voters.iter().filter(|v| v.node != voter.node).copied();
         return Some(Change::SetVoters(others.chain([*voter]).collect()));
     }
-    // A leader that began a change may be gone before it ended it: until somebody does, a majority of the old voters is still
-    // needed, of which one may be dead.
+    // Finish a change that an earlier leader started. Until it is finished, commits also need a majority of the old
+    // voters, one of which may be dead.
     let replaced =
         |v: &Voter| !target.contains(v) && target.iter().any(|t| t.node == v.node && voters.contains(t));
     if changing || voters.iter().any(replaced) {
         return Some(Change::SetVoters(voters.iter().filter(|v| !replaced(v)).copied().collect()));
     }
-    let listens = |l: &Voter| target.contains(l) || wanted.learners.iter().any(|r| r.voter() == *l);
-    if let Some(extra) = learners.iter().find(|l| !listens(l)) {
+    let is_wanted = |l: &Voter| target.contains(l) || wanted.learners.iter().any(|r| r.voter() == *l);
+    if let Some(extra) = learners.iter().find(|l| !is_wanted(l)) {
         return Some(Change::RemoveLearner(*extra));
     }
     wanted.learners.iter().find(|r| !is_known(r)).map(|missing| Change::AddLearner(missing.clone()))
@@ -174,8 +183,8 @@ mod tests {
         }
     }
 
-    fn wanted(voters: &[NodeRecord]) -> Wanted {
-        Wanted { voters: voters.to_vec(), learners: Vec::new() }
+    fn wanted(voters: &[NodeRecord]) -> DesiredMembers {
+        DesiredMembers { voters: voters.to_vec(), learners: Vec::new() }
     }
 
     fn set(voters: &[Voter]) -> BTreeSet<Voter> {
@@ -206,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_that_was_begun_by_a_former_leader_is_ended() {
+    fn replacement_started_by_former_leader_is_finished() {
         let joint = set(&[voter(1, 1), voter(2, 1), voter(2, 7), voter(3, 1)]);
         let desired = wanted(&[record(1, 1), record(2, 7), record(3, 1)]);
         assert_eq!(
@@ -216,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_was_begun_by_a_former_leader_is_ended() {
+    fn change_started_by_former_leader_is_finished() {
         let voters = set(&[voter(1, 1), voter(2, 1), voter(3, 1)]);
         let desired = wanted(&[record(1, 1), record(2, 1), record(3, 1)]);
         let ended = next_change(&voters, &set(&[]), true, &desired, |_| true);
@@ -224,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_former_life_keeps_its_vote_until_the_new_one_has_caught_up() {
+    fn old_incarnation_keeps_its_vote_until_new_one_has_caught_up() {
         let voters = set(&[voter(1, 1), voter(2, 1), voter(3, 1)]);
         let desired = wanted(&[record(1, 1), record(2, 7), record(3, 1)]);
         assert_eq!(next_change(&voters, &set(&[voter(2, 7)]), false, &desired, |_| false), None);
@@ -241,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_moves_to_another_node_in_one_change_and_only_when_that_has_caught_up() {
+    fn vote_moves_in_one_change_after_learner_has_caught_up() {
         let voters = set(&[voter(1, 1), voter(2, 1), voter(3, 1)]);
         let desired = wanted(&[record(1, 1), record(2, 1), record(4, 1)]);
         assert_eq!(
@@ -271,9 +280,9 @@ mod tests {
     }
 
     #[test]
-    fn who_is_to_listen_listens_and_is_let_go_when_it_is_not_known_any_more() {
+    fn missing_learners_are_added_and_unknown_ones_removed() {
         let voters = set(&[voter(1, 1), voter(2, 1), voter(3, 1)]);
-        let desired = Wanted {
+        let desired = DesiredMembers {
             voters: vec![record(1, 1), record(2, 1), record(3, 1)],
             learners: vec![record(4, 4), record(5, 5)],
         };

@@ -1,73 +1,72 @@
-//! Merging of small blocks.
+//! Merges small blocks to save memory.
 //!
-//! A message that was published alone is a block of its own, and every node keeps some 300 bytes in memory about each block. When a
-//! group keeps very many entries, its leader reads small consecutive blocks and writes hundreds of messages again as one block.
-//! It starts with the oldest ones, because messages that are consumed soon are not worth the write.
+//! A message that was published alone forms its own block, and every node keeps about 300 bytes in memory per block.
+//! When a group retains very many entries, its leader reads small consecutive blocks and rewrites hundreds of messages
+//! as one block. It starts with the oldest, because messages that will be consumed soon are not worth rewriting.
 
-use super::block_work::{BlockWork, Proposal};
-use crate::data::delivery::{BlockReader, Messages};
+use super::block_work::{BlockWork, Proposal, STEP_BYTES_MAX, append_fragment};
+use crate::data::delivery::{BlockReader, MessageSource};
 use bytes::{Bytes, BytesMut};
 use quorate_consensus::Group;
-use quorate_machine::{GatheredBlock, Op, ScatteredBlocks, Shard, block};
-use quorate_types::{Refusal, TopicId, probe};
+use quorate_machine::{MergedBlock, Op, Shard, SmallBlocks};
+use quorate_types::{Refusal, TopicId, simulation};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
 
-/// Fewer consecutive small blocks than this cost little memory and stay as they are.
+/// The minimum number of consecutive small blocks worth merging. Fewer cost little memory.
 const PARTS_MIN: u64 = 64;
-/// Blocks that one step looks at while no entry can be applied.
+/// Maximum number of blocks that one step examines. No entry can be applied during that time.
 const VISITS_MAX: usize = 2_500;
-/// Blocks that one step merges. Publishes wait while these are read, and while each node applies the result.
+/// Maximum number of blocks that one step merges. Publishes wait while these are read, and while each node applies the
+/// result.
 const STEP_PARTS_MAX: usize = 1_024;
-/// Bytes that one step writes, unless its first block is larger: a quarter of the largest entry.
-const STEP_BYTES_MAX: usize = 1 << 20;
-/// Wait after all blocks were looked at.
+/// The delay after a complete pass over all blocks.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// The merging of one group's blocks during one term.
-pub(crate) struct Merging {
+pub(crate) struct BlockMerger {
     group: Group,
-    messages: Arc<dyn Messages>,
+    messages: Arc<dyn MessageSource>,
     /// Merge at least this many consecutive blocks.
     parts_min: usize,
-    scattered: watch::Receiver<bool>,
-    /// Where the next step begins. `None`: at the first topic.
+    needs_merge: watch::Receiver<bool>,
+    /// The topic and offset at which the next step begins. `None` means the first topic.
     from: Option<(TopicId, u64)>,
 }
 
-impl Merging {
-    /// `entries_min`: [`quorate_consensus::ConsensusOptions::gather_entries_min`].
-    pub(crate) fn new(group: &Group, messages: Arc<dyn Messages>, entries_min: u64) -> Self {
+impl BlockMerger {
+    /// `entries_min`: [`quorate_consensus::ConsensusOptions::merge_entries_min`].
+    pub(crate) fn new(group: &Group, messages: Arc<dyn MessageSource>, entries_min: u64) -> Self {
         let parts_min = usize::try_from(entries_min.clamp(2, PARTS_MIN)).unwrap_or(usize::MAX);
-        Self { group: group.clone(), messages, parts_min, scattered: group.is_scattered(), from: None }
+        Self { group: group.clone(), messages, parts_min, needs_merge: group.needs_merge(), from: None }
     }
 }
 
-impl BlockWork for Merging {
+impl BlockWork for BlockMerger {
     async fn ready(&mut self) -> Result<(), RecvError> {
-        self.scattered.wait_for(|is| *is).await.map(drop)
+        self.needs_merge.wait_for(|is| *is).await.map(drop)
     }
 
     async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        let look = |shard: &Shard| shard.scattered_blocks(self.from, self.parts_min, VISITS_MAX);
-        let (found, next) = self.group.read(|m| m.shard().map(look)).unwrap_or_default();
+        let find_blocks = |shard: &Shard| shard.find_small_blocks(self.from, self.parts_min, VISITS_MAX);
+        let (found, next) = self.group.read(|m| m.shard().map(find_blocks)).unwrap_or_default();
         self.from = next;
         let mut reader = BlockReader::new(Arc::clone(&self.messages));
-        let mut merged = Merged::default();
-        for scattered in found {
-            if merged.is_full(&scattered) {
+        let mut merged = MergeBatch::default();
+        for small in found {
+            if merged.is_full(&small) {
                 // The next step begins with this block.
-                self.from = Some((scattered.topic, scattered.first));
+                self.from = Some((small.topic, small.first));
                 break;
             }
             let mut bodies = Vec::new();
-            for slice in &scattered.slices {
+            for slice in &small.slices {
                 let Some(read) = reader.bodies(slice).await? else { break };
                 bodies.extend(read);
             }
-            merged.add(scattered, bodies);
+            merged.add(small, bodies);
         }
         Ok(merged.into_proposal().into_iter().collect())
     }
@@ -79,40 +78,38 @@ impl BlockWork for Merging {
 
 /// The blocks that one proposal writes.
 #[derive(Default)]
-struct Merged {
-    blocks: Vec<GatheredBlock>,
+struct MergeBatch {
+    blocks: Vec<MergedBlock>,
     /// The encoded messages of all blocks.
     fragments: BytesMut,
     parts: usize,
 }
 
-impl Merged {
-    fn is_full(&self, next: &ScatteredBlocks) -> bool {
-        let bytes = usize::try_from(next.bytes).unwrap_or(usize::MAX).saturating_add(self.fragments.len());
+impl MergeBatch {
+    fn is_full(&self, next: &SmallBlocks) -> bool {
+        let bytes = next.bytes.saturating_add(self.fragments.len() as u64);
         let over = bytes > STEP_BYTES_MAX || self.parts + next.parts.len() > STEP_PARTS_MAX;
         over && !self.blocks.is_empty()
     }
 
-    /// Skips blocks of which a message was deleted in the meantime.
-    fn add(&mut self, scattered: ScatteredBlocks, mut bodies: Vec<Bytes>) {
-        let ScatteredBlocks { topic, first, parts, .. } = scattered;
+    /// Adds one merged block. Does nothing if one of its messages was deleted in the meantime.
+    fn add(&mut self, small: SmallBlocks, mut bodies: Vec<Bytes>) {
+        let SmallBlocks { topic, first, parts, .. } = small;
         let count: u64 = parts.iter().map(|part| u64::from(part.count)).sum();
         if bodies.len() as u64 != count {
             return;
         }
-        if probe::planted("gathering mixes up messages") {
+        if simulation::bug_enabled("merging blocks mixes up messages") {
             bodies.reverse();
         }
-        let before = self.fragments.len();
-        block::append_fragment(&mut self.fragments, &bodies);
-        let fragment_bytes = u32::try_from(self.fragments.len() - before).unwrap_or(u32::MAX);
+        let fragment_bytes = append_fragment(&mut self.fragments, &bodies);
         self.parts += parts.len();
-        self.blocks.push(GatheredBlock { topic, first, parts, fragment_bytes });
+        self.blocks.push(MergedBlock { topic, first, parts, fragment_bytes });
     }
 
-    /// `None` if there is nothing to merge.
+    /// Returns the proposal, or `None` if there is nothing to merge.
     fn into_proposal(self) -> Option<Proposal> {
-        let op = (!self.blocks.is_empty()).then_some(Op::Gather { blocks: self.blocks })?;
+        let op = (!self.blocks.is_empty()).then_some(Op::MergeBlocks { blocks: self.blocks })?;
         Some(Proposal { op, fragment: self.fragments.freeze().into() })
     }
 }
@@ -120,19 +117,19 @@ impl Merged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_machine::GatheredPart;
+    use quorate_machine::{MergeSource, block};
 
-    fn scattered(parts: usize, bytes: u64) -> ScatteredBlocks {
-        let parts = (0..parts as u64).map(|index| GatheredPart { index, count: 1 }).collect();
-        ScatteredBlocks { topic: TopicId::new(1), first: 10, parts, slices: Vec::new(), bytes }
+    fn small_blocks(parts: usize, bytes: u64) -> SmallBlocks {
+        let parts = (0..parts as u64).map(|index| MergeSource { index, count: 1 }).collect();
+        SmallBlocks { topic: TopicId::new(1), first: 10, parts, slices: Vec::new(), bytes }
     }
 
     #[test]
-    fn messages_become_one_fragment_and_those_of_which_one_is_gone_stay() {
-        let mut step = Merged::default();
-        step.add(scattered(3, 3), vec!["a".into(), "b".into(), "c".into()]);
-        step.add(scattered(3, 3), vec!["d".into(), "e".into()]);
-        step.add(scattered(2, 2), vec!["f".into(), "g".into()]);
+    fn messages_are_merged_unless_one_was_deleted() {
+        let mut step = MergeBatch::default();
+        step.add(small_blocks(3, 3), vec!["a".into(), "b".into(), "c".into()]);
+        step.add(small_blocks(3, 3), vec!["d".into(), "e".into()]);
+        step.add(small_blocks(2, 2), vec!["f".into(), "g".into()]);
         assert_eq!(step.blocks.iter().map(|block| block.parts.len()).collect::<Vec<_>>(), [3, 2]);
         let second = step.blocks[0].fragment_bytes;
         let fragments = step.fragments.freeze();
@@ -142,11 +139,11 @@ mod tests {
 
     #[test]
     fn a_step_is_bounded() {
-        let mut step = Merged::default();
-        assert!(!step.is_full(&scattered(2, 10 << 20)), "one at least");
-        step.add(scattered(1, 1), vec!["a".into()]);
-        assert!(!step.is_full(&scattered(2, 1_000)));
-        assert!(step.is_full(&scattered(2, 10 << 20)));
-        assert!(step.is_full(&scattered(STEP_PARTS_MAX, 1_000)));
+        let mut step = MergeBatch::default();
+        assert!(!step.is_full(&small_blocks(2, 10 << 20)), "the first block always fits");
+        step.add(small_blocks(1, 1), vec!["a".into()]);
+        assert!(!step.is_full(&small_blocks(2, 1_000)));
+        assert!(step.is_full(&small_blocks(2, 10 << 20)));
+        assert!(step.is_full(&small_blocks(STEP_PARTS_MAX, 1_000)));
     }
 }

@@ -1,4 +1,4 @@
-//! Background work of the node that leads a group: timers, members, leadership, and the upkeep of stored messages.
+//! Background work of the node that leads a group: timers, membership, handovers, and maintenance of stored messages.
 
 mod backfill;
 pub(crate) mod balancing;

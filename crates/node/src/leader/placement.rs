@@ -1,4 +1,4 @@
-//! Moves of groups between nodes, and what becomes of the nodes that a group has left.
+//! Moves groups between nodes, and removes a leaving node from the cluster once it has no groups.
 
 use super::cooldown::Cooldown;
 use crate::cluster::liveness::Liveness;
@@ -6,17 +6,18 @@ use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use quorate_consensus::Group;
 use quorate_machine::{Op, System};
-use quorate_types::{GroupId, NodeId, probe};
+use quorate_types::{GroupId, NodeId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Time between the starts of two moves. Each copies a whole replica.
-const BETWEEN: Duration = Duration::from_secs(2);
+const MOVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Deadline for reporting the end of a move to group 0. It is reported again until group 0 has recorded it.
-const REPORT_WITHIN: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Nodes that have a session with a group but no replica of it, and since when. Kept for one term of leadership.
+/// Nodes that have a session with a group but no replica of it, each with the time when this was first noticed. Lives
+/// for one term.
 #[derive(Default)]
 pub(crate) struct SessionsWithoutReplica(BTreeMap<NodeId, Instant>);
 
@@ -35,7 +36,7 @@ impl SessionsWithoutReplica {
         }
     }
 
-    /// Since when a node has had no replica. `None` if it has one.
+    /// Returns when the node was first seen without a replica, or `None` if it has one.
     pub(crate) fn since(&self, node: NodeId) -> Option<Instant> {
         self.0.get(&node).copied()
     }
@@ -50,17 +51,17 @@ pub(crate) struct GroupMover {
 }
 
 impl GroupMover {
-    /// Starts the next move, or removes a node that has nothing left. `since`: when this leadership began.
+    /// Removes a leaving node that has no groups, or else starts the next move. `since` is the start of this term.
     pub(crate) async fn run_once(&self, system_group: &Group, since: Instant) {
         let session_timeout = self.liveness.session_timeout();
         if since.elapsed() < session_timeout / 2 {
             return;
         }
-        // Looked up first, because both questions lock the same replica.
-        let Some(voting) = voting(system_group) else { return };
-        if let Some(node) = self.state.read(|system| removable(system, &voting)).flatten() {
+        // Read this outside `state.read`, because both lock the same replica.
+        let Some(voting) = stable_voters(system_group) else { return };
+        if let Some(node) = self.state.read(|system| find_removable_node(system, &voting)).flatten() {
             tracing::info!(%node, "removing the node from the cluster: it has no groups left");
-            probe::sometimes("a removed node was forgotten");
+            simulation::reached("a removed node was forgotten");
             if let Err(refusal) =
                 self.gateway.propose_as_leader(GroupId::SYSTEM, Op::ForgetNode { node }).await
             {
@@ -70,12 +71,12 @@ impl GroupMover {
         }
         let me = self.gateway.me().node;
         let usable = |node: NodeId| node == me || self.liveness.heard_within(node, session_timeout / 4);
-        // While a node is drained, the others have enough to do.
+        // Start no move during a drain, which already loads the other nodes.
         let next =
             self.state.read(|system| system.drain().is_none().then(|| system.next_move(usable))?).flatten();
-        let Some(next) = next.filter(|_| self.cooldown.try_start(BETWEEN)) else { return };
+        let Some(next) = next.filter(|_| self.cooldown.try_start(MOVE_INTERVAL)) else { return };
         tracing::info!(group = %next.group, from = ?next.from, to = ?next.to, "moving a group");
-        probe::sometimes("a group moved");
+        simulation::reached("a group moved");
         let op = Op::MoveGroup { group: next.group, from: next.from, to: next.to };
         if let Err(refusal) = self.gateway.propose_as_leader(GroupId::SYSTEM, op).await {
             tracing::debug!(group = %next.group, %refusal, "the move did not start: retrying");
@@ -86,18 +87,19 @@ impl GroupMover {
     pub(crate) fn report_arrival(&self, group: &Group) {
         let id = group.id();
         let Some(to) = self.state.read(|system| system.moves().get(&id).cloned()).flatten() else { return };
-        if !is_at(group, &to) {
+        if !has_exact_voters(group, &to) {
             return;
         }
         let (gateway, group) = (self.gateway.clone(), group.clone());
         tokio::spawn(async move {
-            // A former leader could take a later move to the same nodes for the one that has ended.
-            if group.read_index().await.is_err() || !is_at(&group, &to) {
+            // Confirm the leadership first: a deposed leader could mistake a later move to the same nodes for the one
+            // that it finished.
+            if group.read_index().await.is_err() || !has_exact_voters(&group, &to) {
                 return;
             }
-            let deadline = Instant::now() + REPORT_WITHIN;
+            let deadline = Instant::now() + REPORT_TIMEOUT;
             let reported =
-                gateway.call_of_node(GroupId::SYSTEM, Op::GroupMoved { group: id, to }, deadline).await;
+                gateway.call_as_node(GroupId::SYSTEM, Op::GroupMoved { group: id, to }, deadline).await;
             match reported {
                 Ok(_) => tracing::info!(group = %id, "the group has moved"),
                 Err(refusal) => {
@@ -108,22 +110,24 @@ impl GroupMover {
     }
 }
 
-/// The nodes that vote in a group by its newest log entry or by its newest applied entry. `None` while the voters change.
-fn voting(group: &Group) -> Option<BTreeSet<NodeId>> {
+/// Returns the nodes that vote according to the group's newest log entry or its newest applied entry. Returns `None`
+/// while the voters are changing.
+fn stable_voters(group: &Group) -> Option<BTreeSet<NodeId>> {
     let both = [group.members(), group.applied_members()];
     let changing = both.iter().any(|members| members.changing);
     (!changing).then(|| both.iter().flat_map(quorate_consensus::Members::voting_nodes).collect())
 }
 
-/// A node that is being removed, has no group and gets none, and does not vote in group 0.
-fn removable(system: &System, voting: &BTreeSet<NodeId>) -> Option<NodeId> {
-    let has = |node: &NodeId| system.groups().iter().any(|placement| system.is_on(placement.group, *node));
+/// Finds a leaving node that has no group, is not the target of a move, and does not vote in group 0.
+fn find_removable_node(system: &System, voting: &BTreeSet<NodeId>) -> Option<NodeId> {
+    let has_group =
+        |node: &NodeId| system.groups().iter().any(|placement| system.has_replica_on(placement.group, *node));
     let nodes = system.nodes().into_iter().map(|record| record.node);
-    nodes.filter(|node| system.is_leaving(*node)).find(|node| !voting.contains(node) && !has(node))
+    nodes.filter(|node| system.is_leaving(*node)).find(|node| !voting.contains(node) && !has_group(node))
 }
 
-/// Whether exactly these nodes vote, and nothing changes.
-fn is_at(group: &Group, nodes: &[NodeId]) -> bool {
+/// Returns whether exactly these nodes vote and no membership change is in progress.
+fn has_exact_voters(group: &Group, nodes: &[NodeId]) -> bool {
     let wanted: BTreeSet<NodeId> = nodes.iter().copied().collect();
     [group.members(), group.applied_members()].iter().all(|members| {
         let voters: BTreeSet<NodeId> = members.voting_nodes().into_iter().collect();

@@ -3,17 +3,17 @@
 //! Without this, one dead letter would keep an entry of up to 4 MiB on disk for a week.
 
 use super::block_work::{BlockWork, Proposal};
-use super::compaction::Copies;
-use crate::data::delivery::Messages;
+use super::compaction::CompactionBatch;
+use crate::data::delivery::MessageSource;
 use quorate_consensus::Group;
-use quorate_machine::{LooseBlock, Machine, SparseSearch};
-use quorate_types::{Millis, Refusal, probe};
+use quorate_machine::{CompactableBlock, Machine, SparseSearch};
+use quorate_types::{Millis, Refusal, simulation};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch::error::RecvError;
 use tokio::task::yield_now;
 
-/// Blocks or runs that are visited while no entry can be applied: less than a millisecond.
+/// Maximum number of blocks or runs visited while holding the state machine's lock. This takes less than a millisecond.
 const VISITS_MAX: usize = 2_500;
 /// An entry is not worth copying if that frees less than one page of the disk.
 const WASTE_BYTES_MIN: u64 = 4 << 10;
@@ -21,12 +21,12 @@ const WASTE_BYTES_MIN: u64 = 4 << 10;
 /// The compaction of one group's sparse entries during one term.
 pub(crate) struct SparseCompaction {
     group: Group,
-    messages: Arc<dyn Messages>,
+    messages: Arc<dyn MessageSource>,
     interval: Duration,
     waste_bytes_min: u64,
     search: Option<SparseSearch>,
     /// Blocks that the search has found and that are not copied yet.
-    found: Vec<LooseBlock>,
+    found: Vec<CompactableBlock>,
     /// Log time at which the previous search ended. Newer messages are skipped, because most of them are settled soon.
     searched_at: Millis,
 }
@@ -35,7 +35,7 @@ impl SparseCompaction {
     /// `interval`: [`crate::Config::compaction_interval`]. `bytes_min`: [`crate::Config::compaction_bytes_min`].
     pub(crate) fn new(
         group: &Group,
-        messages: Arc<dyn Messages>,
+        messages: Arc<dyn MessageSource>,
         interval: Duration,
         bytes_min: u64,
     ) -> Self {
@@ -50,8 +50,8 @@ impl SparseCompaction {
         }
     }
 
-    /// The next block to copy. `None` at the end of a search; the next call begins another one.
-    async fn next_block(&mut self) -> Option<LooseBlock> {
+    /// Returns the next block to copy, or `None` at the end of a search. The following call starts a new search.
+    async fn next_block(&mut self) -> Option<CompactableBlock> {
         while self.found.is_empty() {
             let search =
                 self.search.get_or_insert_with(|| SparseSearch::new(self.searched_at, self.waste_bytes_min));
@@ -72,13 +72,13 @@ impl BlockWork for SparseCompaction {
     }
 
     async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        let mut copies = Copies::new(Arc::clone(&self.messages));
+        let mut copies = CompactionBatch::new(Arc::clone(&self.messages));
         while let Some(mut block) = self.next_block().await {
             if copies.is_full(&block) {
                 self.found.push(block);
                 break;
             }
-            if probe::planted("a dead letter is replaced by its neighbour") {
+            if simulation::bug_enabled("a dead letter is replaced by its neighbour") {
                 block.slices.iter_mut().for_each(|slice| slice.slot = 0);
             }
             copies.add(block).await?;

@@ -3,12 +3,15 @@
 //! At every limit the node closes a connection of the owner that uses the most. So a client that takes too much loses its own
 //! connections, and other clients are still served. The owner is the user, or the source address if there is no user.
 
+use super::cpu_share::CpuShare;
 use crate::observe::metrics::Connections;
 use quorate_types::{Reason, Refusal};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::Poll;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -32,8 +35,8 @@ impl PortLimits {
     }
 }
 
-/// The open connections of one port.
-pub(crate) struct Admissions {
+/// The open connections of one port, and their memory use.
+pub(crate) struct ConnectionTable {
     limits: PortLimits,
     metrics: Connections,
     table: Mutex<Table>,
@@ -48,15 +51,18 @@ struct Table {
     established: Owners,
 }
 
-/// The part of a connection that the table needs.
+/// The state that a connection shares with the table.
+#[derive(Default)]
 struct Slot {
     /// Newer connections have higher ids.
     id: u64,
     bytes: AtomicUsize,
     evicted: CancellationToken,
+    /// Set when the connection is established.
+    cpu_share: OnceLock<Arc<CpuShare>>,
 }
 
-impl Admissions {
+impl ConnectionTable {
     pub(crate) fn new(limits: PortLimits, metrics: Connections) -> Arc<Self> {
         Arc::new(Self { limits, metrics, table: Mutex::default(), bytes: AtomicUsize::new(0) })
     }
@@ -73,8 +79,7 @@ impl Admissions {
             self.evict(&mut table.anonymous, &owner, oldest);
         }
         table.last_id += 1;
-        let slot = Slot { id: table.last_id, bytes: AtomicUsize::new(0), evicted: CancellationToken::new() };
-        let slot = Arc::new(slot);
+        let slot = Arc::new(Slot { id: table.last_id, ..Slot::default() });
         table.anonymous.insert(&source, &slot);
         self.metrics.accepted.inc();
         self.metrics.open.inc();
@@ -100,7 +105,8 @@ impl Admissions {
         }
     }
 
-    /// Evicts connections until the rest is within the memory limit: each time the largest one of the owner that holds the most.
+    /// Evicts connections until the port is within its memory limit. Each round evicts the largest connection of the
+    /// owner that holds the most memory.
     fn shed_memory(&self) {
         let established = &mut self.table().established;
         loop {
@@ -159,7 +165,7 @@ impl Owners {
 
 /// One connection's entry in the table. Dropping it removes the entry.
 pub(crate) struct Admission {
-    port: Arc<Admissions>,
+    port: Arc<ConnectionTable>,
     slot: Arc<Slot>,
     source: String,
     /// Set when the connection is established.
@@ -194,6 +200,9 @@ impl Admission {
             self.port.evict(&mut table.established, &other, id);
         }
         table.anonymous.remove(&self.source, self.slot.id);
+        let sibling = table.established.slots.get(owner).and_then(|slots| slots.values().next());
+        let cpu_share = sibling.and_then(|slot| slot.cpu_share.get().cloned());
+        self.slot.cpu_share.get_or_init(|| cpu_share.unwrap_or_else(|| Arc::new(CpuShare::new())));
         table.established.insert(self.owner.get_or_init(|| owner.to_owned()), &self.slot);
         self.note_request();
         Ok(())
@@ -222,11 +231,37 @@ impl Admission {
     }
 
     /// Completes when the connection must be closed to make room for others.
-    pub(super) async fn evicted(&self) {
+    pub(crate) async fn evicted(&self) {
         self.slot.evicted.cancelled().await;
     }
 
-    /// Counts memory of this connection against the port's limit, until the result is dropped.
+    /// Runs `work` within the [`CpuShare`] of this connection's owner. An anonymous connection has no share, because its
+    /// protocol allows it very little work.
+    pub(crate) async fn run_in_turns<F: Future>(&self, work: F) -> F::Output {
+        let mut work = pin!(work);
+        loop {
+            let share = self.slot.cpu_share.get();
+            let turn = match share {
+                Some(share) => share.turn().await,
+                None => None,
+            };
+            let started = Instant::now();
+            let polled = futures::poll!(&mut work);
+            let must_yield = share.is_some_and(|share| share.record(started.elapsed()));
+            if must_yield {
+                tokio::task::yield_now().await;
+            }
+            drop(turn);
+            match polled {
+                Poll::Ready(output) => return output,
+                // A wake-up of `work` may have arrived during the yield, so poll it again.
+                Poll::Pending if must_yield => {}
+                Poll::Pending => futures::pending!(),
+            }
+        }
+    }
+
+    /// Counts memory of this connection against the port's limit, until the returned guard is dropped.
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         Charge::new(self, bytes, false)
     }
@@ -250,6 +285,22 @@ impl Drop for Admission {
         };
         self.port.metrics.open.dec();
     }
+}
+
+/// Spawns a task that serves a client, within the CPU share of its user. `admission` is `None` if another node proxied the
+/// call.
+pub(crate) fn spawn_for_client(
+    admission: Option<Arc<Admission>>,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
+    match admission {
+        // Boxed, because the task would otherwise reserve space for `work` several times.
+        Some(admission) => {
+            let work = Box::pin(work);
+            tokio::spawn(async move { admission.run_in_turns(work).await })
+        }
+        None => tokio::spawn(work),
+    };
 }
 
 /// Memory that counts against the limits until this is dropped.

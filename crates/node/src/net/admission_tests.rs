@@ -1,21 +1,23 @@
-//! Which connection is closed at each limit.
+//! Tests of which connection is evicted at each limit, and of the CPU shares.
 
-use super::{Admission, Admissions, PortLimits};
+use super::{Admission, ConnectionTable, PortLimits, spawn_for_client};
 use crate::observe::metrics::Connections;
 use futures::FutureExt;
 use quorate_types::Reason;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
-fn port(metrics: Connections) -> Arc<Admissions> {
-    Admissions::new(PortLimits { anonymous_max: 3, established_max: 4, bytes_max: 1_000 }, metrics)
+fn port(metrics: Connections) -> Arc<ConnectionTable> {
+    ConnectionTable::new(PortLimits { anonymous_max: 3, established_max: 4, bytes_max: 1_000 }, metrics)
 }
 
 fn host(number: u8) -> IpAddr {
     [10, 0, 0, number].into()
 }
 
-fn log_in(port: &Arc<Admissions>, user: &str) -> Arc<Admission> {
+fn log_in(port: &Arc<ConnectionTable>, user: &str) -> Arc<Admission> {
     let admission = port.admit(host(1));
     admission.establish(Some(user)).unwrap();
     admission
@@ -64,4 +66,28 @@ async fn memory_limit_evicts_a_connection_of_the_user_that_holds_the_most() {
     unread.set(500);
     assert!(!is_evicted(&all[1]) && !is_evicted(&all[2]), "the evicted connection no longer counts");
     assert_eq!((all[2].unread_bytes(), all[1].unread_bytes()), (500, 0));
+}
+
+#[tokio::test]
+async fn busy_user_does_not_delay_the_tasks_of_another_user() {
+    let port = port(Connections::default());
+    let (finished, mut order) = tokio::sync::mpsc::unbounded_channel();
+    let spawn = |admission: &Arc<Admission>, user: &'static str| {
+        let finished = finished.clone();
+        spawn_for_client(Some(Arc::clone(admission)), async move {
+            let started = Instant::now();
+            while started.elapsed() < Duration::from_millis(1) {}
+            finished.send(user).unwrap();
+        });
+    };
+    let busy = [log_in(&port, "eve"), log_in(&port, "eve"), log_in(&port, "eve")];
+    busy.iter().cycle().take(100).for_each(|admission| spawn(admission, "eve"));
+    spawn(&log_in(&port, "bob"), "bob");
+
+    let mut users = Vec::new();
+    while users.len() < 101 {
+        users.push(order.recv().await.unwrap());
+    }
+    let before_bob = users.iter().position(|user| *user == "bob").unwrap();
+    assert!(before_bob < 10, "{before_bob} tasks of the busy user ran first");
 }

@@ -12,14 +12,15 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 /// for a handshake with a certificate chain and one TLS record of the largest size, 16 KiB.
 const ANONYMOUS_BYTES_MAX: usize = 32 << 10;
 
-pub(super) struct Metered {
+/// A socket that fails if the client sends more than [`ANONYMOUS_BYTES_MAX`] before it is identified.
+pub(super) struct MeteredSocket {
     /// Buffers only the first byte. Later reads bypass the buffer.
     socket: BufReader<Connection>,
     admission: Arc<Admission>,
     anonymous_bytes: usize,
 }
 
-impl Metered {
+impl MeteredSocket {
     /// Waits for the client's first byte, so that a silent connection costs no buffers.
     pub(super) async fn new(socket: Connection, admission: Arc<Admission>) -> io::Result<Self> {
         let mut socket = BufReader::with_capacity(1, socket);
@@ -30,7 +31,7 @@ impl Metered {
     }
 }
 
-impl AsyncRead for Metered {
+impl AsyncRead for MeteredSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -50,7 +51,7 @@ impl AsyncRead for Metered {
     }
 }
 
-impl AsyncWrite for Metered {
+impl AsyncWrite for MeteredSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }

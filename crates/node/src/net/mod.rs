@@ -1,4 +1,4 @@
-//! Accepts connections and limits what they cost, whatever protocol they speak.
+//! Accepts connections and limits their number, memory and CPU time, independently of the protocol.
 //!
 //! A connection is *anonymous* until its protocol has identified the client. Then it is *established*. Anonymous connections have
 //! small limits of their own, so they cannot use up the memory or the connection limit of established ones.
@@ -6,10 +6,11 @@
 mod admission;
 #[cfg(test)]
 mod admission_tests;
+mod cpu_share;
 mod metered;
 mod port;
 #[cfg(test)]
 mod port_tests;
 
-pub(crate) use admission::{Admission, Admissions, Charge, PortLimits};
+pub(crate) use admission::{Admission, Charge, ConnectionTable, PortLimits, spawn_for_client};
 pub(crate) use port::Port;

@@ -1,9 +1,9 @@
 //! The accept loop of a port.
 
-use super::metered::Metered;
-use super::{Admission, Admissions};
+use super::metered::MeteredSocket;
+use super::{Admission, ConnectionTable};
 use futures::StreamExt;
-use quorate_wire::{Bound, Connection, ServerTls};
+use quorate_wire::{Connection, Listener, ServerTls};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bound port.
 pub(crate) struct Port {
-    pub(crate) bound: Bound,
+    pub(crate) bound: Listener,
     /// `None` for plain text.
     pub(crate) tls: Option<ServerTls>,
-    pub(crate) admissions: Arc<Admissions>,
+    pub(crate) admissions: Arc<ConnectionTable>,
 }
 
 impl Port {
@@ -32,7 +32,7 @@ impl Port {
         P: FnOnce(Connection, Arc<Admission>) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let Self { bound: Bound { mut incoming, .. }, tls, admissions } = self;
+        let Self { bound: Listener { mut incoming, .. }, tls, admissions } = self;
         let mut tasks = JoinSet::new();
         loop {
             let socket = tokio::select! {
@@ -64,7 +64,8 @@ async fn serve_connection<F: Future<Output = ()>>(
 ) {
     let remote = socket.info().remote;
     let serve = async {
-        let mut connection = Connection::new(Metered::new(socket, Arc::clone(&admission)).await?, remote);
+        let mut connection =
+            Connection::new(MeteredSocket::new(socket, Arc::clone(&admission)).await?, remote);
         // Both futures are boxed, so that a silent connection does not pay for their state.
         if let Some(tls) = tls {
             connection = Box::pin(tls.accept(connection)).await?;

@@ -1,10 +1,10 @@
-//! The limits of a connection before the client is identified.
+//! Tests of the limits on a connection before its client is identified.
 
 use super::port::FIRST_REQUEST_TIMEOUT;
-use super::{Admission, Admissions, Port, PortLimits};
+use super::{Admission, ConnectionTable, Port, PortLimits};
 use crate::observe::metrics::Connections;
 use futures::{StreamExt, stream};
-use quorate_wire::{Bound, Connection};
+use quorate_wire::{Connection, Listener};
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, timeout};
@@ -15,8 +15,8 @@ fn connect() -> DuplexStream {
     let (client, server) = tokio::io::duplex(1_024);
     let address = ([127, 0, 0, 1], 1).into();
     let incoming = stream::iter([Ok(Connection::new(server, address))]).boxed();
-    let admissions = Admissions::new(PortLimits::new(100), Connections::default());
-    let port = Port { bound: Bound { address, incoming }, tls: None, admissions };
+    let admissions = ConnectionTable::new(PortLimits::new(100), Connections::default());
+    let port = Port { bound: Listener { address, incoming }, tls: None, admissions };
     let protocol = |mut connection: Connection, admission: Arc<Admission>| async move {
         if connection.read_u8().await.unwrap() == b'!' {
             admission.establish(None).unwrap();
@@ -42,5 +42,8 @@ async fn only_an_established_connection_may_send_much_and_stay_idle() {
     assert!(connect().write_all(&vec![b'?'; 40 << 10]).await.is_err());
     let mut client = connect();
     client.write_all(&vec![b'!'; 1 << 20]).await.unwrap();
-    assert!(timeout(10 * FIRST_REQUEST_TIMEOUT, client.read_u8()).await.is_err(), "it was closed");
+    assert!(
+        timeout(10 * FIRST_REQUEST_TIMEOUT, client.read_u8()).await.is_err(),
+        "the connection was closed"
+    );
 }

@@ -1,12 +1,13 @@
-//! Opening the data directory, and what a node does when its data is damaged.
+//! Opens the data directory, and handles damaged data.
 //!
-//! A damaged node never begins anew by itself. It keeps its data and its cluster, and asks the other nodes to rebuild it. Only when a
-//! majority of them has agreed does it move its data aside and return under a new incarnation. If nobody can rebuild it, it stops
-//! and leaves the data directory as it is.
+//! A node with damaged data never resets itself on its own. It keeps its data and its cluster ID, and asks the other
+//! nodes to rebuild it. Only after a majority has agreed does it move its data aside and rejoin with a new incarnation.
+//! If no majority agrees, it stops and leaves the data directory unchanged.
 
 use super::StartError;
-use super::startup::describe;
-use crate::cluster::formation::{PeerList, peer_of};
+use super::registration::register_request;
+use super::startup::own_record;
+use crate::cluster::formation::PeerList;
 use crate::cluster::identity::Identity;
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
@@ -14,27 +15,26 @@ use crate::config::Config;
 use crate::environment::Environment;
 use crate::node::Addresses;
 use quorate_machine::NodeRecord;
-use quorate_storage::{Disk, OpenError, Storage, set_aside, unused_aside};
+use quorate_storage::{Disk, OpenError, Storage, set_aside, unused_aside_name};
 use quorate_types::{ClusterId, Incarnation, Reason};
-use quorate_wire::peer::RegisterRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long a damaged node asks the others to rebuild it before it stops. Nodes that were started together need some seconds to elect
-/// a leader. Whatever supervises the process starts it again, and it asks again.
-const REBUILD_WITHIN: Duration = Duration::from_secs(30);
-/// Time between two rounds of asking.
-const ASK_EVERY: Duration = Duration::from_millis(500);
-/// A node that takes longer to answer has no majority at this moment.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// How long a damaged node asks the others to rebuild it before it stops. Nodes that were started together need a few
+/// seconds to elect a leader. If the node stops, its supervisor restarts it and it asks again.
+const REBUILD_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between two rounds of rebuild requests.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The timeout of one rebuild request. A node that takes longer currently has no majority.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens the identity and the storage. If the data is damaged, it is moved aside after a majority of the cluster has agreed to
 /// rebuild this node.
 ///
 /// # Errors
-/// [`StartError::Damaged`] when nobody can rebuild the node. The data directory is then as it was.
+/// [`StartError::Damaged`] if the cluster cannot rebuild the node. The data directory is then unchanged.
 pub(super) async fn open(
     config: &Config,
     environment: &Environment,
@@ -55,29 +55,30 @@ pub(super) async fn open(
     identity.incarnation = Incarnation::new(entropy.next_u64());
     if let Some(cluster) = identity.cluster {
         tracing::error!(%damage, "the data of this node is damaged: asking the other nodes to rebuild it");
-        let rebuild = Rebuild {
-            me: describe(config, &identity, addresses),
+        let rebuild = RebuildRequest {
+            me: own_record(config, &identity, addresses),
             cluster,
             zone: config.zone.clone(),
             peers: peers(config, &identity),
             pool: PeerPool::new(Arc::clone(&environment.connect)),
         };
-        if let Err(reason) = rebuild.request().await {
+        if let Err(reason) = rebuild.send().await {
             return Err(StartError::Damaged { damage, reason });
         }
     }
-    let aside = unused_aside(disk).await.map_err(OpenError::Storage)?;
+    let aside = unused_aside_name(disk).await.map_err(OpenError::Storage)?;
     tracing::warn!(aside, "the damaged data is moved aside, and this node is rebuilt from the others");
-    keep_identity(&former, disk, &aside).await?;
+    save_former_identity(&former, disk, &aside).await?;
     identity.moving_aside = Some(aside);
-    // Before the data moves: under the former incarnation an empty log would be a voter that has forgotten its votes.
+    // Save the new incarnation before moving the data. With the old incarnation and an empty log, this node would be a
+    // voter that has forgotten its votes.
     identity.save(disk).await?;
     finish_move(&mut identity, environment).await?;
     Ok((identity, storage().await?))
 }
 
-/// The former identity stays with the data, which `quorate cluster recover` can still use.
-async fn keep_identity(former: &Identity, disk: &dyn Disk, aside: &str) -> Result<(), StartError> {
+/// Saves the former identity next to the moved data, so that `quorate cluster recover` can still use that data.
+async fn save_former_identity(former: &Identity, disk: &dyn Disk, aside: &str) -> Result<(), StartError> {
     let created = disk.create_dir(aside).await;
     created.map_err(|source| {
         let (doing, path) = ("creating", aside.to_owned());
@@ -97,7 +98,7 @@ async fn finish_move(identity: &mut Identity, environment: &Environment) -> Resu
     Ok(identity.save(disk).await?)
 }
 
-/// The other nodes: as configured, and as this node last knew them.
+/// Returns the addresses of the other nodes, from the configuration and from the identity file.
 fn peers(config: &Config, identity: &Identity) -> PeerList {
     let mut peers = config.peers.clone();
     peers.extend(identity.first.iter().chain(&identity.nodes).map(|r| (r.node, r.peer_address.clone())));
@@ -105,9 +106,9 @@ fn peers(config: &Config, identity: &Identity) -> PeerList {
     peers
 }
 
-/// A request to the cluster to give this node all its replicas anew.
-struct Rebuild {
-    /// With the new incarnation.
+/// A request to the cluster to rebuild all replicas of this node.
+struct RebuildRequest {
+    /// This node's record, with the new incarnation.
     me: NodeRecord,
     cluster: ClusterId,
     zone: String,
@@ -115,20 +116,20 @@ struct Rebuild {
     pool: PeerPool,
 }
 
-impl Rebuild {
+impl RebuildRequest {
     /// Returns once group 0 has committed the new incarnation. This proves that a majority works without this node.
     ///
     /// # Errors
-    /// Why nobody can rebuild the node.
-    async fn request(&self) -> Result<(), String> {
+    /// The reason why the cluster cannot rebuild the node.
+    async fn send(&self) -> Result<(), String> {
         if self.peers.is_empty() {
             return Err("it is the only node of its cluster".to_owned());
         }
         let started = Instant::now();
         let mut reason = "no other node answered".to_owned();
-        while started.elapsed() < REBUILD_WITHIN {
+        while started.elapsed() < REBUILD_TIMEOUT {
             for (node, address) in &self.peers {
-                match self.ask(address).await {
+                match self.register_through(address).await {
                     Ok(()) => return Ok(()),
                     Err(Some(status)) => {
                         let refusal = quorate_wire::refusal_of(&status);
@@ -140,23 +141,19 @@ impl Rebuild {
                     Err(None) => {}
                 }
             }
-            sleep(ASK_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
         Err(reason)
     }
 
+    /// Registers the new incarnation through one peer.
+    ///
     /// # Errors
-    /// The node's refusal. `None` if it did not answer.
-    async fn ask(&self, address: &str) -> Result<(), Option<tonic::Status>> {
+    /// The peer's refusal, or `None` if it did not answer.
+    async fn register_through(&self, address: &str) -> Result<(), Option<tonic::Status>> {
         let mut client = self.pool.client(address).map_err(|_| None)?;
-        let request = RegisterRequest {
-            cluster_id: self.cluster.to_string(),
-            node: Some(peer_of(&self.me)),
-            boot: 0,
-            zone: self.zone.clone(),
-            join: false,
-        };
-        match timeout(ANSWER_WITHIN, client.register(request)).await {
+        let request = register_request(self.cluster, &self.me, &self.zone, false);
+        match timeout(REQUEST_TIMEOUT, client.register(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(Some(status)),
             Err(_) => Err(None),
@@ -164,8 +161,8 @@ impl Rebuild {
     }
 }
 
-/// Lets a node that has no data yet belong to the recovered cluster from its next start on. Returns whether it does: a node with data must
-/// not, because its data is not part of that cluster.
+/// Switches a node without data to the recovered cluster, effective at its next start. Returns whether it switched. A
+/// node with data must not switch, because its data is not part of the recovered cluster.
 pub(super) async fn join_recovered(
     mut identity: Identity,
     cluster: ClusterId,
@@ -181,7 +178,7 @@ pub(super) async fn join_recovered(
 }
 
 /// Keeps the list of nodes in the identity file current, until the node stops.
-pub(super) async fn remember_nodes(
+pub(super) async fn persist_node_list(
     mut identity: Identity,
     disk: Arc<dyn Disk>,
     state: ClusterState,
@@ -194,15 +191,15 @@ pub(super) async fn remember_nodes(
         if !nodes.is_empty() && nodes != identity.nodes {
             let before = std::mem::replace(&mut identity.nodes, nodes);
             if let Err(error) = identity.save(&*disk).await {
-                // The former list is still there, and the next change is another occasion.
-                tracing::warn!(%error, "the list of nodes in the identity file is not current");
+                // The file still has the previous list. The next change triggers another attempt.
+                tracing::warn!(%error, "cannot update the list of nodes in the identity file");
                 identity.nodes = before;
             }
         }
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            heard = changed.changed() => if heard.is_err() { return },
+            result = changed.changed() => if result.is_err() { return },
         }
     }
 }

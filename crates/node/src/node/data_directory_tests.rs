@@ -1,12 +1,12 @@
-//! Nodes whose data is damaged keep it, and their cluster.
+//! Tests that nodes with damaged data keep that data and their cluster ID.
 
 use super::*;
 use crate::cluster::formation::find_cluster;
 use quorate_storage::{SimDisk, SimStore};
 use quorate_types::{GroupId, NodeId};
 
-/// A node of the cluster 9 with some writes in its log. Nothing listens at the addresses of the other nodes.
-struct Machine {
+/// A node of cluster 9 with a few writes in its log. The other nodes are unreachable.
+struct TestNode {
     config: Config,
     environment: Environment,
     disk: SimDisk,
@@ -19,7 +19,7 @@ fn addresses() -> Addresses {
     Addresses { client: nowhere, peer: nowhere, http: None }
 }
 
-impl Machine {
+impl TestNode {
     async fn new(node: u64, nodes: u64) -> Self {
         let peers = (1..=nodes).map(|n| (NodeId::new(n), "127.0.0.1:1".to_owned())).collect();
         let config = Config { node: NodeId::new(node), peers, ..Config::default() };
@@ -27,22 +27,23 @@ impl Machine {
         let production = Environment::production(directory.path(), &config).unwrap();
         let (disk, store) = (SimDisk::new(node), SimStore::new(node));
         let environment = Environment { disk: disk.mount(), store: store.mount(), ..production };
-        let machine = Self { config, environment, disk, store, _directory: directory };
-        let (mut identity, storage) = machine.open().await.unwrap();
+        let test_node = Self { config, environment, disk, store, _directory: directory };
+        let (mut identity, storage) = test_node.open().await.unwrap();
         identity.cluster = Some(ClusterId::new(9));
-        identity.save(&*machine.environment.disk).await.unwrap();
+        identity.save(&*test_node.environment.disk).await.unwrap();
         for vote in 0..4 {
             storage.group(GroupId::new(1)).save_vote(vec![vote; 100]).await.unwrap();
         }
         storage.close().await;
-        machine
+        test_node
     }
 
     async fn open(&self) -> Result<(Identity, Storage), StartError> {
         open(&self.config, &self.environment, &addresses()).await
     }
 
-    /// Flips two bits of the log's first write, which others follow. One could be corrected.
+    /// Flips two bits in the log's first write, so that the damage is not a torn tail. A single flipped bit could be
+    /// corrected.
     fn damage(&self) {
         let mut paths = self.disk.files().into_iter().map(|(path, ..)| path);
         let segment = paths.find(|path| path.ends_with(".seg")).unwrap();
@@ -62,23 +63,23 @@ impl Machine {
 async fn nodes_that_are_all_damaged_form_no_new_cluster_and_keep_their_data() {
     for nodes in [1, 3] {
         for node in 1..=nodes {
-            let mut machine = Machine::new(node, nodes).await;
-            machine.crash();
-            machine.damage();
-            let files = machine.environment.disk.list("").await.unwrap();
+            let mut test_node = TestNode::new(node, nodes).await;
+            test_node.crash();
+            test_node.damage();
+            let files = test_node.environment.disk.list("").await.unwrap();
 
-            let refused = machine.open().await.map(drop).unwrap_err();
+            let refused = test_node.open().await.map(drop).unwrap_err();
             assert!(matches!(refused, StartError::Damaged { .. }), "{refused}");
             assert!(refused.to_string().contains("quorate cluster recover"), "{refused}");
-            assert_eq!(machine.environment.disk.list("").await.unwrap(), files);
+            assert_eq!(test_node.environment.disk.list("").await.unwrap(), files);
 
-            let disk = &*machine.environment.disk;
+            let disk = &*test_node.environment.disk;
             let mut identity = Identity::read(disk).await.unwrap().unwrap();
-            let me = describe(&machine.config, &identity, &addresses());
-            let pool = PeerPool::new(Arc::clone(&machine.environment.connect));
-            let peers = (&machine.config.peers, true);
+            let me = own_record(&test_node.config, &identity, &addresses());
+            let pool = PeerPool::new(Arc::clone(&test_node.environment.connect));
+            let peers = (&test_node.config.peers, true);
             let found =
-                find_cluster(&mut identity, &me, peers, disk, &pool, &*machine.environment.entropy).await;
+                find_cluster(&mut identity, &me, peers, disk, &pool, &*test_node.environment.entropy).await;
             assert_eq!(found.unwrap(), ClusterId::new(9));
         }
     }
@@ -86,16 +87,16 @@ async fn nodes_that_are_all_damaged_form_no_new_cluster_and_keep_their_data() {
 
 #[tokio::test]
 async fn interrupted_move_is_finished_before_the_storage_is_opened() {
-    let mut machine = Machine::new(1, 3).await;
-    machine.crash();
-    let mut identity = Identity::read(&*machine.environment.disk).await.unwrap().unwrap();
+    let mut test_node = TestNode::new(1, 3).await;
+    test_node.crash();
+    let mut identity = Identity::read(&*test_node.environment.disk).await.unwrap().unwrap();
     identity.incarnation = Incarnation::new(77);
     identity.moving_aside = Some("aside-1".to_owned());
-    identity.save(&*machine.environment.disk).await.unwrap();
+    identity.save(&*test_node.environment.disk).await.unwrap();
 
-    let (found, storage) = machine.open().await.unwrap();
+    let (found, storage) = test_node.open().await.unwrap();
     assert!(storage.groups().is_empty(), "a new incarnation begins with an empty log");
     assert_eq!((found.incarnation, found.cluster), (Incarnation::new(77), Some(ClusterId::new(9))));
     assert_eq!(found.moving_aside, None);
-    assert!(machine.environment.disk.list("aside-1").await.unwrap().contains(&"log".to_owned()));
+    assert!(test_node.environment.disk.list("aside-1").await.unwrap().contains(&"log".to_owned()));
 }

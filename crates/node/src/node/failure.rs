@@ -1,18 +1,18 @@
-//! Why a running node must stop.
+//! Fatal failures of a running node, and the signal that reports them.
 
 use quorate_types::{ClusterId, NodeId};
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// Why a running node must stop (DESIGN §2.12). Its process should exit, so that whatever supervises it starts it again.
+/// Why a running node must stop. The process should then exit, so that its supervisor can restart it.
 #[derive(Clone, Debug, Error)]
 pub enum Failure {
     /// Consensus or its storage failed.
     #[error(transparent)]
     Consensus(#[from] quorate_consensus::Failure),
-    /// A peer belongs to another cluster than this directory.
+    /// A peer belongs to a different cluster than this node's data directory.
     #[error(
-        "the data directory belongs to cluster {ours}, but node {node} to cluster {theirs}: check the directory and the peers"
+        "the data directory belongs to cluster {ours}, but node {node} belongs to cluster {theirs}: check the directory and the peers"
     )]
     WrongCluster {
         /// The cluster of this node's data directory.
@@ -34,7 +34,7 @@ pub enum Failure {
     },
     /// The cluster was recovered without this node, which has data of the former cluster.
     #[error(
-        "cluster {ours} was recovered as {theirs} on node {node}, while this node was away: what only this node has is not part of it. Move the data directory away and start this node with an empty one to let it join"
+        "cluster {ours} was recovered as {theirs} on node {node} without this node, so data that only this node has is not part of it. Move the data directory away and start this node with an empty one to let it join"
     )]
     LeftBehind {
         /// The cluster of this node's data directory.
@@ -46,7 +46,7 @@ pub enum Failure {
     },
     /// The node was removed from the cluster.
     #[error(
-        "this node was removed from the cluster: leave it out, or set its data directory aside and start it with --join to let it come in anew"
+        "this node was removed from the cluster: leave it stopped, or move its data directory away and start it with --join to add it again"
     )]
     Removed,
     /// A group cannot start, or the identity could not be written.
@@ -54,7 +54,7 @@ pub enum Failure {
     Start(String),
 }
 
-/// Remembers the first failure and wakes the tasks that wait for one. Clone handle.
+/// Stores the first failure and wakes the tasks that wait for one. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct FailureSignal(watch::Sender<Option<Failure>>);
 
@@ -73,7 +73,7 @@ impl FailureSignal {
         });
     }
 
-    /// The failure, once there is one.
+    /// Returns a watch whose value is `None` until a failure is reported.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Failure>> {
         self.0.subscribe()
     }

@@ -1,4 +1,7 @@
-//! Heartbeats to the other nodes (DESIGN §6.5). They also measure the other nodes' clocks.
+//! Sends heartbeats to the other nodes.
+//!
+//! A heartbeat keeps this node's sessions alive and reports its shortages. A leader's response renews this node's
+//! permission to deliver (see `cluster::liveness`). Every response also reports the peer's clock.
 
 use super::failure::{Failure, FailureSignal};
 use crate::cluster::leader_clock::LeaderClock;
@@ -16,9 +19,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Heartbeats per session timeout: several may be lost before a node counts as dead.
-const PER_SESSION_TIMEOUT: u32 = 10;
+const HEARTBEATS_PER_SESSION_TIMEOUT: u32 = 10;
 /// Until all leaders have answered, heartbeats are this many times as frequent, so that a start takes well under a second.
-const FASTER_AT_START: u32 = 20;
+const STARTUP_SPEEDUP: u32 = 20;
 
 /// Sends heartbeats to all other nodes.
 pub(super) struct Heartbeats {
@@ -35,19 +38,19 @@ impl Heartbeats {
     /// Sends heartbeats until the node stops.
     pub(super) async fn run(self) {
         let liveness = self.gateway.liveness();
-        let every = liveness.session_timeout() / PER_SESSION_TIMEOUT;
-        let pulse = self.registry.pulse();
+        let interval = liveness.session_timeout() / HEARTBEATS_PER_SESSION_TIMEOUT;
+        let pulse = self.registry.tick_schedule();
         loop {
-            let next = pulse.next(every);
+            let next = pulse.next(interval);
             let groups = self.registry.groups();
             groups.iter().for_each(|g| self.note_own_leadership(g));
             let me = self.gateway.me().node;
             let nodes = self.state.read(|system| system.nodes()).unwrap_or_default();
             let peers = nodes.iter().filter(|node| node.node != me);
-            join_all(peers.map(|node| self.beat(node, &groups))).await;
+            join_all(peers.map(|node| self.send_heartbeat(node, &groups))).await;
             // Until all leaders have answered, this node serves no consumers.
             let serves = !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
-            let next = if serves { next } else { pulse.next(every / FASTER_AT_START) };
+            let next = if serves { next } else { pulse.next(interval / STARTUP_SPEEDUP) };
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
@@ -56,18 +59,19 @@ impl Heartbeats {
         }
     }
 
-    /// For groups that this node leads, the acknowledgement of a majority takes the place of the leader's answer.
+    /// For a group that this node leads, the last acknowledgement by a majority replaces the leader's heartbeat
+    /// response.
     fn note_own_leadership(&self, group: &Group) {
         let now = Instant::now();
         if let Some(at) = quorum_age(group).and_then(|age| now.checked_sub(age)) {
-            self.gateway.liveness().answered(group.id(), at);
+            self.gateway.liveness().record_answer(group.id(), at);
         }
     }
 
-    async fn beat(&self, to: &NodeRecord, groups: &[Group]) {
+    async fn send_heartbeat(&self, to: &NodeRecord, groups: &[Group]) {
         let Self { gateway, pressure, leader_clock, .. } = self;
         let liveness = gateway.liveness();
-        let led_there = groups.iter().filter(|g| {
+        let led_by_peer = groups.iter().filter(|g| {
             let leadership = g.leadership().borrow().clone();
             !leadership.me && leadership.leader.is_some_and(|leader| leader.node == to.node)
         });
@@ -82,7 +86,7 @@ impl Heartbeats {
             memory_high: own.memory,
             disk_slow: own.slow,
             machine_version: Machine::VERSION,
-            groups: led_there
+            groups: led_by_peer
                 .map(|g| HeartbeatGroup { group: g.id().get(), applied_index: *g.applied().borrow() })
                 .collect(),
         };
@@ -93,12 +97,12 @@ impl Heartbeats {
             Ok(Err(status)) if is_removed(&status) => return self.failure.fail(Failure::Removed),
             Ok(Err(_)) | Err(_) => return,
         };
-        leader_clock.measured(to.node, sent, Millis::new(answer.clock_ms));
+        leader_clock.record_peer_time(to.node, sent, Millis::new(answer.clock_ms));
         for led in answer.led {
             let id = GroupId::new(led.group);
-            liveness.answered(id, sent);
-            liveness.leads_at(id, led.commit_index, sent);
-            pressure.hear_leader(id, Shortage { disk: led.disk_low, memory: led.memory_high, slow: false });
+            liveness.record_answer(id, sent);
+            liveness.record_leader_index(id, led.commit_index, sent);
+            pressure.record_leader(id, Shortage { disk: led.disk_low, memory: led.memory_high, slow: false });
             if !led.session
                 && let Some(session) = sessions.get(&id)
             {

@@ -1,4 +1,4 @@
-//! A running node: how its parts are put together, and the tasks that every node runs.
+//! `Node`: starts and stops a node. The submodules assemble its parts and contain the tasks that every node runs.
 
 mod data_directory;
 mod failure;
@@ -7,8 +7,8 @@ mod heartbeat;
 mod ports;
 mod registration;
 mod replicas;
-mod set_aside;
 mod startup;
+mod store_cleanup;
 
 pub use failure::Failure;
 
@@ -31,56 +31,57 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Publishers and consumers get one part in this many of the time to stop. The rest is for handing over leaders and for checkpoints.
-const CLIENTS_PART: u32 = 2;
-/// How long all leaderships together may take to move while the node stops.
-const HAND_OVER_WITHIN: Duration = Duration::from_secs(2);
+/// Publishers and consumers get the shutdown time divided by this number. The rest is for leadership handovers and
+/// checkpoints.
+const CLIENT_DRAIN_DIVISOR: u32 = 2;
+/// The time limit for handing over all leaderships during a shutdown.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a node does not start.
+/// Why a node failed to start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The configuration cannot work.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// An address is in use, or not this machine's.
+    /// An address is in use, or does not belong to this host.
     #[error("cannot listen on {address} for {what}: {source}")]
     Bind {
-        /// As configured.
+        /// The configured address.
         address: String,
-        /// Which of the ports.
+        /// The purpose of the port: clients, peers or HTTP.
         what: &'static str,
-        /// The system's reason.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Others reach it, and nothing keeps them out.
+    /// A port is reachable from other hosts and is not protected.
     #[error(transparent)]
     Exposed(#[from] ExposureError),
-    /// The data directory is another node's, or unreadable.
+    /// The data directory belongs to another node, or its identity is unreadable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The data directory cannot be opened.
     #[error("the data directory cannot be opened: {0}")]
     Open(#[from] OpenError),
-    /// The data is damaged, and no majority of the cluster could rebuild this node. The data directory is as it was.
+    /// The data is damaged, and no majority of the cluster could rebuild this node. The data directory is unchanged.
     #[error(
-        "the data of this node is damaged ({damage}), and it cannot be rebuilt from other nodes: {reason}. Nothing was changed in the data directory. Start the other nodes, then this one again. If they are lost or damaged as well, `quorate cluster recover` brings back what this node has"
+        "the data of this node is damaged ({damage}), and it cannot be rebuilt from other nodes: {reason}. Nothing was changed in the data directory. Start the other nodes, then restart this one. If they are lost or damaged as well, `quorate cluster recover` salvages this node's data"
     )]
     Damaged {
-        /// What is damaged.
+        /// The damage that was found.
         damage: OpenError,
         /// Why the other nodes could not help.
         reason: String,
     },
 }
 
-/// Where a node listens.
+/// The addresses that a node has bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Addresses {
-    /// For clients.
+    /// The client port.
     pub client: SocketAddr,
-    /// For peers.
+    /// The peer port.
     pub peer: SocketAddr,
-    /// For HTTP.
+    /// The HTTP port for metrics and health checks, if enabled.
     pub http: Option<SocketAddr>,
 }
 
@@ -100,29 +101,29 @@ impl Node {
     /// is damaged, it is moved aside as soon as a majority of the other nodes has agreed to rebuild this node.
     ///
     /// # Errors
-    /// [`StartError`].
+    /// [`StartError`] if the configuration is invalid, a port cannot be bound, or the data directory is unusable.
     pub fn start(config: Config, environment: Environment) -> BoxFuture<'static, Result<Self, StartError>> {
         // Boxed, so that each caller links this code instead of compiling it again.
         Box::pin(startup::start(config, environment))
     }
 
-    /// Where the node listens.
+    /// Returns the addresses that the node has bound.
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
-    /// Why the node must stop. `None` while it can continue.
+    /// Returns a watch of the failure that forces the node to stop. Its value is `None` while the node is healthy.
     #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
         self.failure.subscribe()
     }
 
-    /// Why the node does not serve yet. `None` when it is ready.
+    /// Returns why the node is not ready to serve, or `None` if it is ready.
     #[must_use]
     pub fn unready(&self) -> Option<String> {
         match self.serving.get() {
-            Some(serving) => serving.reporter.status.unready(),
+            Some(serving) => serving.reporter.status.unready_reason(),
             None => Some("the node does not belong to a cluster yet".to_owned()),
         }
     }
@@ -133,8 +134,8 @@ impl Node {
         self.serving.get().map(|serving| serving.registry.groups()).unwrap_or_default()
     }
 
-    /// Finishes accepted operations, hands over leadership and writes checkpoints. Takes at most `within`; most of it only if other
-    /// nodes do not answer.
+    /// Stops the node gracefully: finishes accepted operations, hands over leadership and writes checkpoints. Takes at
+    /// most `within`, and comes close to that only if other nodes do not answer.
     pub fn shutdown(self, within: Duration) -> BoxFuture<'static, ()> {
         // Boxed, so that each caller links this code instead of compiling it again.
         Box::pin(self.stop(within))
@@ -143,8 +144,8 @@ impl Node {
     async fn stop(self, within: Duration) {
         let deadline = Instant::now() + within;
         if let Some(serving) = self.serving.get() {
-            serving.gateway.drain(Instant::now() + within / CLIENTS_PART).await;
-            hand_over_all(serving, deadline.min(Instant::now() + HAND_OVER_WITHIN)).await;
+            serving.gateway.drain(Instant::now() + within / CLIENT_DRAIN_DIVISOR).await;
+            hand_over_all(serving, deadline.min(Instant::now() + HANDOVER_TIMEOUT)).await;
         }
         self.stop.cancel();
         let ended = async {

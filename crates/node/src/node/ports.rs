@@ -3,9 +3,9 @@
 use super::StartError;
 use crate::config::Config;
 use crate::environment::Environment;
-use crate::net::{Admissions, Port, PortLimits};
+use crate::net::{ConnectionTable, Port, PortLimits};
 use crate::observe::metrics::{Connections, DataMetrics};
-use quorate_wire::Bound;
+use quorate_wire::Listener;
 
 /// The ports that a node has bound.
 pub(super) struct Listeners {
@@ -30,31 +30,31 @@ pub(super) async fn bind(
         tracing::warn!(
             configured = config.connections_max,
             effective = client_limits.established_max,
-            "the limit of open files lowers connections_max"
+            "the open file limit is too low for connections_max: raise it with `ulimit -n` or LimitNOFILE"
         );
     }
     let client = Port {
         bound: open(environment, "clients", &config.listen.client).await?,
         tls: environment.client_tls.clone(),
-        admissions: Admissions::new(client_limits, metrics.client_connections.clone()),
+        admissions: ConnectionTable::new(client_limits, metrics.client_connections.clone()),
     };
     let peer = Port {
         bound: open(environment, "peers", &config.listen.peer).await?,
         tls: environment.peer_tls.clone(),
-        admissions: Admissions::new(limits, metrics.peer_connections.clone()),
+        admissions: ConnectionTable::new(limits, metrics.peer_connections.clone()),
     };
     let http = match &config.listen.http {
         Some(address) => Some(Port {
             bound: open(environment, "HTTP", address).await?,
             tls: None,
-            admissions: Admissions::new(limits, Connections::default()),
+            admissions: ConnectionTable::new(limits, Connections::default()),
         }),
         None => None,
     };
     Ok(Listeners { client, peer, http })
 }
 
-async fn open(environment: &Environment, what: &'static str, address: &str) -> Result<Bound, StartError> {
+async fn open(environment: &Environment, what: &'static str, address: &str) -> Result<Listener, StartError> {
     let failed = |source| StartError::Bind { address: address.to_owned(), what, source };
     environment.listen.bind(address).await.map_err(failed)
 }

@@ -1,11 +1,12 @@
-//! Keeping this node's record in group 0 up to date.
+//! Keeps this node's record (incarnation, addresses and zone) in group 0 up to date.
 
 use super::failure::{Failure, FailureSignal};
 use super::heartbeat::is_removed;
-use crate::cluster::formation::{PeerList, peer_of};
+use crate::cluster::formation::{PeerList, record_to_proto};
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use quorate_machine::NodeRecord;
+use quorate_types::ClusterId;
 use quorate_wire::peer::RegisterRequest;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -20,8 +21,8 @@ pub(super) struct Registration {
     pub(super) zone: String,
     /// [`crate::Config::join`].
     pub(super) join: bool,
-    /// This node knows the first nodes of the cluster, because it was there when the cluster formed.
-    pub(super) formed: bool,
+    /// True if this node was present when the cluster formed, and so knows the founding nodes.
+    pub(super) is_founder: bool,
     /// Peer addresses from the configuration.
     pub(super) peers: PeerList,
     pub(super) gateway: Gateway,
@@ -35,27 +36,28 @@ impl Registration {
     pub(super) async fn run(self) {
         let started = Instant::now();
         while !self.stop.is_cancelled() {
-            // This node's view of group 0 may be old, but it never has a newer record of this node than the cluster.
+            // This node's replica of group 0 may be stale, but it never has a newer record of this node than the
+            // cluster.
             let me = self.me.node;
-            let (known, placed) = self
+            let (has_record, has_zone) = self
                 .state
                 .read(|s| (s.node(me) == Some(&self.me), s.zone(me) == self.zone))
                 .unwrap_or_default();
-            if known && placed {
+            if has_record && has_zone {
                 return;
             }
             // A node that formed the cluster finds the first entry in its own group 0. If that is still empty after a session timeout,
             // the others may have continued without this node and removed it.
-            let forming = self.formed && self.state.read(|s| s.nodes().is_empty()) != Some(false);
+            let forming = self.is_founder && self.state.read(|s| s.nodes().is_empty()) != Some(false);
             let waits = forming && started.elapsed() < self.gateway.liveness().session_timeout();
             if !waits {
-                self.ask_peers().await;
+                self.register_through_peers().await;
             }
             sleep(RETRY_AFTER).await;
         }
     }
 
-    async fn ask_peers(&self) {
+    async fn register_through_peers(&self) {
         let mut addresses = self.peers.clone();
         let known = self.state.read(|system| system.nodes()).unwrap_or_default();
         addresses.extend(known.into_iter().map(|record| (record.node, record.peer_address)));
@@ -63,13 +65,7 @@ impl Registration {
         // This node itself comes last: group 0 may be led here if it is the only node, or if all others are down.
         for address in addresses.into_values().chain([self.me.peer_address.clone()]) {
             let Ok(mut client) = self.gateway.peer(&address) else { continue };
-            let request = RegisterRequest {
-                cluster_id: self.gateway.cluster().to_string(),
-                node: Some(peer_of(&self.me)),
-                boot: 0,
-                zone: self.zone.clone(),
-                join: self.join,
-            };
+            let request = register_request(self.gateway.cluster(), &self.me, &self.zone, self.join);
             match timeout_at(self.gateway.deadline(), client.register(request)).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(status)) if is_removed(&status) => return self.failure.fail(Failure::Removed),
@@ -78,4 +74,15 @@ impl Registration {
             }
         }
     }
+}
+
+/// Builds the request that registers `me`. `join` is [`crate::Config::join`].
+pub(super) fn register_request(
+    cluster: ClusterId,
+    me: &NodeRecord,
+    zone: &str,
+    join: bool,
+) -> RegisterRequest {
+    let node = Some(record_to_proto(me));
+    RegisterRequest { cluster_id: cluster.to_string(), node, boot: 0, zone: zone.to_owned(), join }
 }

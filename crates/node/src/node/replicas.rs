@@ -1,4 +1,4 @@
-//! The replicas that run on this node. They follow the placement in group 0.
+//! Starts, stops and deletes this node's replicas, following the placement in group 0.
 
 use super::failure::{Failure, FailureSignal};
 use crate::cluster::formation::PeerList;
@@ -17,11 +17,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Time between two attempts at something that could not be done yet.
+/// The pause before a failed action is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// When a group leaves this node, its consumers get this long to detach, and the group to hear of it.
-const RETIRE_WITHIN: Duration = Duration::from_secs(2);
+/// When a group leaves this node, its consumers get this long to detach and have the detach committed.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts, stops and deletes the replicas of this node.
 #[derive(Clone)]
@@ -38,7 +38,8 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    /// Starts one group with everything that serves it. `first_voters`: with their peer addresses, for a group that begins here.
+    /// Starts one group with its data plane and leader tasks. For a new group, `first_voters` lists the initial voters
+    /// with their peer addresses.
     ///
     /// # Errors
     /// When consensus cannot start the group. The node must stop.
@@ -61,14 +62,14 @@ impl Replicas {
         &self,
         first_voters: Option<Vec<(Voter, String)>>,
     ) -> Result<(), StartError> {
-        let mut is_known = false;
+        let mut is_logged = false;
         loop {
             match self.start(GroupId::SYSTEM, first_voters.clone()).await {
                 Err(error @ StartError::Damaged(_)) => {
-                    if !is_known {
-                        tracing::error!(%error, "this node serves when another one has sent what is damaged");
+                    if !is_logged {
+                        tracing::error!(%error, "waiting for another node to repair the damaged entries before serving");
                     }
-                    is_known = true;
+                    is_logged = true;
                     sleep(RETRY_AFTER).await;
                 }
                 result => return result,
@@ -87,8 +88,9 @@ impl Replicas {
         loop {
             changed.mark_unchanged();
             let known = self.state.read(|s| {
-                let here = s.groups().into_iter().filter(|placement| s.is_on(placement.group, me.node));
-                let removed = s.removed(me.node) == Some(me.incarnation);
+                let here =
+                    s.groups().into_iter().filter(|placement| s.has_replica_on(placement.group, me.node));
+                let removed = s.removed_incarnation(me.node) == Some(me.incarnation);
                 (!s.nodes().is_empty()).then(|| (here.collect::<Vec<_>>(), removed))
             });
             if let Some((here, removed)) = known.flatten() {
@@ -96,7 +98,7 @@ impl Replicas {
                     self.failure.fail(Failure::Removed);
                     return Ok(());
                 }
-                is_matched = self.match_placement(&here, is_current).await?;
+                is_matched = self.apply_placement(&here, is_current).await?;
                 self.resume_after_drain();
             }
             tokio::select! {
@@ -104,12 +106,12 @@ impl Replicas {
                 () = self.stop.cancelled() => return Ok(()),
                 () = &mut caught_up, if !is_current => {
                     is_current = true;
-                    // This node was drained for the restart that has just ended.
+                    // A drain that is still recorded was for the restart that has just finished, so end it.
                     if self.state.is_draining(me.node) {
                         tokio::spawn(self.clone().end_own_drain());
                     }
                 }
-                heard = changed.changed() => if heard.is_err() { return Ok(()) },
+                result = changed.changed() => if result.is_err() { return Ok(()) },
                 () = sleep(RETRY_AFTER), if !is_matched => {}
             }
         }
@@ -133,33 +135,33 @@ impl Replicas {
         }
     }
 
-    /// Waits until group 0 here has everything that was committed before this start.
+    /// Waits until the local replica of group 0 has every entry that was committed before this node started.
     async fn catch_up(&self) {
-        while self.gateway.current(GroupId::SYSTEM, self.gateway.deadline()).await.is_err() {
+        while self.gateway.current_replica(GroupId::SYSTEM, self.gateway.deadline()).await.is_err() {
             sleep(RETRY_AFTER).await;
         }
     }
 
-    /// Starts the groups that are placed `here`, and stops and deletes all others. Returns whether that is finished: deleting files may
-    /// have to wait.
+    /// Starts the groups in `here`, which are placed on this node, and stops and deletes all others. Returns false if
+    /// some of that must be retried later.
     ///
-    /// `is_current`: the placement is not older than this start of the node. An older placement deletes no files, because a group on
-    /// this disk may have been placed here since.
-    async fn match_placement(&self, here: &[Placement], is_current: bool) -> Result<bool, StartError> {
-        let (on_disk, mut are_whole) = (self.storage.groups(), true);
+    /// `is_current` is true if the placement is not older than this start of the node. With an older placement no files
+    /// are deleted, because a group on this disk may have been placed here since.
+    async fn apply_placement(&self, here: &[Placement], is_current: bool) -> Result<bool, StartError> {
+        let (on_disk, mut all_intact) = (self.storage.groups(), true);
         let mut wanted = BTreeSet::from([GroupId::SYSTEM]);
         for placement in here {
             wanted.insert(placement.group);
-            // By an old placement this node could begin a group that exists elsewhere by now.
+            // With a stale placement, this node could create a group that has since moved elsewhere.
             let may_start = is_current || on_disk.binary_search(&placement.group).is_ok();
             if may_start && self.registry.group(placement.group).is_none() {
                 let address = |v: &Voter| Some((*v, self.peer_address(v.node)?));
-                let first = placement.first_voters.iter().map(address).collect();
+                let first = placement.initial_voters.iter().map(address).collect();
                 match self.start(placement.group, first).await {
-                    Ok(()) => tracing::info!(group = %placement.group, "the group runs here"),
+                    Ok(()) => tracing::info!(group = %placement.group, "started the group's replica"),
                     Err(StartError::Stopping) => return Ok(true),
                     // Other nodes are repairing its log.
-                    Err(StartError::Damaged(_)) => are_whole = false,
+                    Err(StartError::Damaged(_)) => all_intact = false,
                     Err(error) => return Err(error),
                 }
             }
@@ -167,12 +169,12 @@ impl Replicas {
         for group in self.registry.groups() {
             let id = group.id();
             if !wanted.contains(&id) {
-                tracing::info!(group = %id, "the group does not run here any more");
-                self.gateway.retire_group(id, Instant::now() + RETIRE_WITHIN).await;
+                tracing::info!(group = %id, "stopping the group's replica: it is no longer placed on this node");
+                self.gateway.retire_group(id, Instant::now() + RETIRE_TIMEOUT).await;
                 self.registry.stop_group(id).await;
             }
         }
-        Ok((!is_current || self.delete_unwanted(&wanted).await) && are_whole)
+        Ok((!is_current || self.delete_unwanted(&wanted).await) && all_intact)
     }
 
     fn peer_address(&self, node: NodeId) -> Option<String> {
@@ -180,24 +182,25 @@ impl Replicas {
         known.flatten().or_else(|| self.peers.get(&node).cloned())
     }
 
-    /// Deletes the files of groups that are not `wanted` here, also those that were left before a restart. Returns whether none are left.
+    /// Deletes the files of groups that are not in `wanted`, including leftovers from before a restart. Returns false
+    /// if this must be retried.
     ///
-    /// A group may have been placed here again while its replica was being stopped. The replica may then be a voter again, and other
-    /// nodes rely on its log. So group 0 is read once more, now that nothing writes to these files: a group only gets files on this disk
-    /// because of a placement that this node has seen.
+    /// A group may have been placed here again while its replica was being stopped. The replica may then be a voter
+    /// again, and other nodes rely on its log. So group 0 is read once more, now that no task writes to these files.
+    /// That is sufficient, because a group gets files on this disk only through a placement that this node has seen.
     async fn delete_unwanted(&self, wanted: &BTreeSet<GroupId>) -> bool {
-        let left: Vec<GroupId> =
+        let unwanted: Vec<GroupId> =
             self.storage.groups().into_iter().filter(|id| !wanted.contains(id)).collect();
-        if left.is_empty() {
+        if unwanted.is_empty() {
             return true;
         }
-        if self.gateway.current(GroupId::SYSTEM, Instant::now() + RETIRE_WITHIN).await.is_err() {
+        if self.gateway.current_replica(GroupId::SYSTEM, Instant::now() + RETIRE_TIMEOUT).await.is_err() {
             return false;
         }
         let me = self.gateway.me().node;
         let known = self.state.read(|system| {
-            let is_here = |group: &GroupId| system.is_on(*group, me);
-            (left.into_iter().partition::<Vec<_>, _>(is_here), system.groups())
+            let is_here = |group: &GroupId| system.has_replica_on(*group, me);
+            (unwanted.into_iter().partition::<Vec<_>, _>(is_here), system.groups())
         });
         let Some(((placed_again, gone), all)) = known else { return false };
         for group in gone {
@@ -207,7 +210,7 @@ impl Replicas {
             }
         }
         let is_gone = |group: GroupId| all.iter().all(|placement| placement.group != group);
-        if let Err(error) = self.storage.forget_left(is_gone).await {
+        if let Err(error) = self.storage.forget_departed_groups(is_gone).await {
             tracing::warn!(%error, "the records of deleted groups were not removed");
         }
         placed_again.is_empty()

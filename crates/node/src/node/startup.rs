@@ -1,17 +1,18 @@
-//! Starting a node: ports and data directory first, then the cluster, then everything that serves it.
+//! Starts a node: binds the ports and opens the data directory, finds or forms the cluster, then creates all services
+//! and tasks.
 
-use super::data_directory::{self, join_recovered, remember_nodes};
+use super::data_directory::{self, join_recovered, persist_node_list};
 use super::failure::{Failure, FailureSignal};
-use super::first_user::make_first_user;
+use super::first_user::create_first_user;
 use super::heartbeat::Heartbeats;
 use super::ports::{Listeners, bind};
 use super::registration::Registration;
 use super::replicas::{Replicas, voters_of};
-use super::set_aside::AsideCleanup;
+use super::store_cleanup::StoreCleanup;
 use super::{Addresses, Node, StartError};
-use crate::auth::{Access, Passwords, View};
+use crate::auth::{AccessControl, AccessView, Passwords};
 use crate::cluster::drain_wait::DrainWait;
-use crate::cluster::formation::{PeerList, find_cluster, foreign_peer};
+use crate::cluster::formation::{PeerList, find_cluster, wait_for_foreign_peer};
 use crate::cluster::identity::{BootCounter, Identity};
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
@@ -28,7 +29,7 @@ use crate::observe::metrics::{Expiry, Metrics};
 use crate::observe::traces::{TraceEnvironment, Traces};
 use crate::rpc::cluster::drain::Drain;
 use crate::rpc::cluster::reports::Reporter;
-use crate::rpc::http::{self, Pages};
+use crate::rpc::http::{self, Endpoints};
 use crate::rpc::node_status::{NodeStatus, Sources};
 use crate::rpc::peers::{PeersService, Serving};
 use crate::rpc::proxy::Proxy;
@@ -44,7 +45,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// [`Node::start`].
+/// The implementation of [`Node::start`].
 pub(super) async fn start(config: Config, environment: Environment) -> Result<Node, StartError> {
     config.validate()?;
     config.check_exposure()?;
@@ -56,24 +57,24 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
         http: listeners.http.as_ref().map(|port| port.bound.address),
     };
     let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
-    let me = describe(&config, &identity, &addresses);
+    let me = own_record(&config, &identity, &addresses);
     let (failure, stop, serving) = (FailureSignal::new(), CancellationToken::new(), Arc::default());
-    let mut list = config.peers.clone();
-    list.entry(config.node).or_insert_with(|| me.peer_address.clone());
-    let peers = PeersService::new(me.clone(), list.clone());
-    peers.identified(&identity);
+    let mut peer_list = config.peers.clone();
+    peer_list.entry(config.node).or_insert_with(|| me.peer_address.clone());
+    let peers = PeersService::new(me.clone(), peer_list.clone());
+    peers.set_identity(&identity);
     let startup = Startup {
-        pages: Pages { metrics, status: Arc::default(), returning: identity.cluster.is_some() },
+        pages: Endpoints { metrics, status: Arc::default(), is_restart: identity.cluster.is_some() },
         peers,
         raft: DeferredRaft::new(),
         clients: ClientServices::new(),
-        access: access(&config, &environment),
+        access: new_access_control(&config, &environment),
         config,
         environment,
         identity,
         storage: storage.clone(),
         me,
-        list,
+        peer_list,
         serving: Arc::clone(&serving),
         failure: failure.clone(),
         stop: stop.clone(),
@@ -83,10 +84,10 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     Ok(Node { addresses, serving, storage, failure, stop, tasks })
 }
 
-/// `None` if authentication is off.
-fn access(config: &Config, environment: &Environment) -> Option<Access> {
+/// Creates the access control, or returns `None` if authentication is off.
+fn new_access_control(config: &Config, environment: &Environment) -> Option<AccessControl> {
     let access = || {
-        Access::new(
+        AccessControl::new(
             environment.token_keys.clone(),
             Arc::clone(&environment.clock),
             Arc::clone(&environment.entropy),
@@ -95,18 +96,18 @@ fn access(config: &Config, environment: &Environment) -> Option<Access> {
     config.auth.enabled.then(access)
 }
 
-/// The certificates that are shown, by port.
+/// Returns, for each port with TLS, a function that reads the expiry of its certificate.
 fn certificates(environment: &Environment) -> Vec<(&'static str, Expiry)> {
     let ports = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
-    let shown = |(port, tls): (&'static str, &Option<ServerTls>)| {
+    let expiry_of = |(port, tls): (&'static str, &Option<ServerTls>)| {
         let tls = tls.clone()?;
         Some((port, Box::new(move || tls.expiry()) as Expiry))
     };
-    ports.into_iter().filter_map(shown).collect()
+    ports.into_iter().filter_map(expiry_of).collect()
 }
 
-/// The record of this node, as the others know it.
-pub(super) fn describe(config: &Config, identity: &Identity, addresses: &Addresses) -> NodeRecord {
+/// Builds the record that this node advertises to the others.
+pub(super) fn own_record(config: &Config, identity: &Identity, addresses: &Addresses) -> NodeRecord {
     let bound_or =
         |given: &Option<String>, bound: SocketAddr| given.clone().unwrap_or_else(|| bound.to_string());
     let peer = config.advertise.peer.clone().or_else(|| config.peers.get(&config.node).cloned());
@@ -126,19 +127,19 @@ pub(super) struct Startup {
     storage: Storage,
     me: NodeRecord,
     /// The peer addresses of the configuration, with this node's own.
-    list: PeerList,
-    pages: Pages,
+    peer_list: PeerList,
+    pages: Endpoints,
     peers: PeersService,
     raft: DeferredRaft,
     clients: ClientServices,
     /// `None` if clients need not authenticate.
-    access: Option<Access>,
+    access: Option<AccessControl>,
     serving: Arc<OnceLock<Drain>>,
     failure: FailureSignal,
     stop: CancellationToken,
 }
 
-/// The handles that most parts of a node are built from. Exists only while the node is put together.
+/// The handles that most parts of a node are built from. Exists only during startup.
 struct DataPlane {
     gateway: Gateway,
     registry: Registry,
@@ -169,12 +170,12 @@ impl Startup {
             biased;
             () = stop.cancelled() => return,
             found = find_cluster(
-                &mut self.identity, &self.me, (&self.list, self.config.forms()), &*self.environment.disk, &pool, &*self.environment.entropy,
+                &mut self.identity, &self.me, (&self.peer_list, self.config.may_form_cluster()), &*self.environment.disk, &pool, &*self.environment.entropy,
             ) => found,
         };
         let served = match found {
             Ok(cluster) => {
-                self.peers.identified(&self.identity);
+                self.peers.set_identity(&self.identity);
                 tokio::spawn(self.watch_for_foreign_peers(Arc::clone(&pool)));
                 self.serve(cluster, pool).await
             }
@@ -185,10 +186,10 @@ impl Startup {
         }
     }
 
-    /// Stops the node if a listed peer belongs to another cluster: this data directory is then not where it should be, or the cluster
-    /// was recovered without this node.
+    /// Stops the node if a listed peer belongs to a different cluster. Then either this is the wrong data directory, or
+    /// the cluster was recovered without this node.
     fn watch_for_foreign_peers(&self, pool: Arc<PeerPool>) -> impl Future<Output = ()> + use<> {
-        let (me, list, identity) = (self.me.clone(), self.list.clone(), self.identity.clone());
+        let (me, peer_list, identity) = (self.me.clone(), self.peer_list.clone(), self.identity.clone());
         let (failure, stop) = (self.failure.clone(), self.stop.clone());
         let (disk, storage) = (Arc::clone(&self.environment.disk), self.storage.clone());
         async move {
@@ -196,7 +197,7 @@ impl Startup {
             let peer = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                peer = foreign_peer(&me, &list, &pool, (ours, &identity.former_clusters)) => peer,
+                peer = wait_for_foreign_peer(&me, &peer_list, &pool, (ours, &identity.former_clusters)) => peer,
             };
             let (node, theirs) = (peer.node, peer.cluster);
             failure.fail(if !peer.recovered {
@@ -209,12 +210,14 @@ impl Startup {
         }
     }
 
+    /// Builds the data plane, starts all services and tasks, and follows the placement until the node stops.
+    ///
     /// # Errors
     /// When a group cannot start.
     async fn serve(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> Result<(), String> {
         let plane = self.data_plane(cluster, pool);
-        tokio::spawn(stop_with_consensus(plane.registry.clone(), self.failure.clone()));
-        // Other nodes may need entries of this one's log before they can start.
+        tokio::spawn(stop_on_consensus_failure(plane.registry.clone(), self.failure.clone()));
+        // Serve Raft RPCs early: other nodes may need entries from this node's log before they can start.
         self.raft.set(plane.registry.service());
         let handover = Handover {
             me: self.me.node,
@@ -222,10 +225,10 @@ impl Startup {
             liveness: plane.gateway.liveness().clone(),
         };
         let replicas = self.replicas(&plane, &handover);
-        let first = self.identity.is_first().then(|| voters_of(&self.identity.first));
+        let first = self.identity.is_founder().then(|| voters_of(&self.identity.first));
         replicas.start_system(first).await.map_err(|e| e.to_string())?;
         plane.pressure.measure(self.me.node, &self.storage, &plane.registry).await;
-        self.serve_others(&plane, handover);
+        self.start_services(&plane, handover);
         tracing::info!(node = %self.me.node, %cluster, "serving");
         self.spawn_tasks(plane);
         replicas.follow_placement().await.map_err(|e| e.to_string())
@@ -235,7 +238,7 @@ impl Startup {
         let environment = &self.environment;
         let effects = Arc::new(EffectRouter::new());
         let leader_clock = LeaderClock::new(Arc::clone(&environment.clock));
-        let pressure = Pressure::new(Watermarks::of(&self.config), Arc::clone(&environment.memory));
+        let pressure = Pressure::new(Watermarks::from_config(&self.config), Arc::clone(&environment.memory));
         let registry = Registry::new(
             self.identity.voter(),
             cluster,
@@ -274,7 +277,7 @@ impl Startup {
         let started =
             Traces::start(&self.config.trace, (me.0, &me.1), environment, metrics, self.stop.clone());
         started.unwrap_or_else(|error| {
-            tracing::error!(%error, "traces are not sent");
+            tracing::error!(%error, "cannot start the trace exporter: tracing is off");
             Traces::default()
         })
     }
@@ -296,12 +299,12 @@ impl Startup {
                 liveness: handover.liveness.clone(),
                 cooldown: Cooldown::default(),
             },
-            pulse: plane.registry.pulse(),
+            pulse: plane.registry.tick_schedule(),
             options: LeaderOptions {
-                first_nodes: self.identity.first.clone(),
+                founders: self.identity.first.clone(),
                 compaction_bytes_min: self.config.compaction_bytes_min,
                 compaction_interval: self.config.compaction_interval,
-                merge_entries_min: self.config.consensus.gather_entries_min,
+                merge_entries_min: self.config.consensus.merge_entries_min,
             },
             stop: self.stop.clone(),
         };
@@ -311,14 +314,14 @@ impl Startup {
             storage: self.storage.clone(),
             state: plane.state.clone(),
             leader_tasks: Arc::new(leader_tasks),
-            peers: self.list.clone(),
+            peers: self.peer_list.clone(),
             failure: self.failure.clone(),
             stop: self.stop.clone(),
         }
     }
 
-    /// Hands the services what they serve.
-    fn serve_others(&self, plane: &DataPlane, handover: Handover) {
+    /// Gives the peer, client and HTTP services their dependencies, so that they start to answer requests.
+    fn start_services(&self, plane: &DataPlane, handover: Handover) {
         let DataPlane { gateway, registry, state, leader_clock, pressure } = plane;
         let status = NodeStatus::new(Sources {
             gateway: gateway.clone(),
@@ -349,7 +352,7 @@ impl Startup {
             state: state.clone(),
             gateway: gateway.clone(),
         };
-        let cleanup = AsideCleanup {
+        let cleanup = StoreCleanup {
             reporter: reporter.clone(),
             storage: self.storage.clone(),
             stop: self.stop.clone(),
@@ -371,29 +374,29 @@ impl Startup {
 
     fn passwords(&self) -> Passwords {
         let new = || Passwords::new(Arc::clone(&self.environment.entropy));
-        self.access.as_ref().map_or_else(new, Access::passwords)
+        self.access.as_ref().map_or_else(new, AccessControl::passwords)
     }
 
-    /// Starts what runs in the background on every node.
+    /// Spawns the background tasks that every node runs.
     fn spawn_tasks(&self, plane: DataPlane) {
         let DataPlane { gateway, registry, state, leader_clock, pressure } = plane;
         if let Some(access) = self.access.clone() {
             let file = self.config.auth.admin_password_file.clone();
-            tokio::spawn(make_first_user(gateway.clone(), state.clone(), file, access.passwords()));
-            tokio::spawn(state.clone().follow(View::of, move |view| access.set(view)));
+            tokio::spawn(create_first_user(gateway.clone(), state.clone(), file, access.passwords()));
+            tokio::spawn(state.clone().follow(AccessView::from_system, move |view| access.set_view(view)));
         }
         let quotas = gateway.quotas().clone();
         tokio::spawn(state.clone().follow(|system| system.quotas(), move |all| quotas.set(all)));
         let disk = Arc::clone(&self.environment.disk);
-        tokio::spawn(remember_nodes(self.identity.clone(), disk, state.clone(), self.stop.clone()));
+        tokio::spawn(persist_node_list(self.identity.clone(), disk, state.clone(), self.stop.clone()));
         let (storage, stop) = (self.storage.clone(), self.stop.clone());
         tokio::spawn(pressure.clone().run(self.me.node, storage, registry.clone(), stop));
         let registration = Registration {
             me: self.me.clone(),
             zone: self.config.zone.clone(),
             join: self.config.join,
-            formed: !self.identity.first.is_empty(),
-            peers: self.list.clone(),
+            is_founder: !self.identity.first.is_empty(),
+            peers: self.peer_list.clone(),
             gateway: gateway.clone(),
             state: state.clone(),
             failure: self.failure.clone(),
@@ -414,7 +417,7 @@ impl Startup {
 }
 
 /// Stops the node when consensus or its storage has failed.
-async fn stop_with_consensus(registry: Registry, failure: FailureSignal) {
+async fn stop_on_consensus_failure(registry: Registry, failure: FailureSignal) {
     let mut broken = registry.failed();
     let broken = match broken.wait_for(Option::is_some).await {
         Ok(broken) => broken.clone(),

@@ -1,24 +1,24 @@
-//! The statistics of a node at one moment, for the metrics page and for `Cluster.Figures`.
+//! The statistics of a node at one moment, for the metrics page and for `Cluster.Stats`.
 
-use crate::observe::metrics::Counted;
+use crate::observe::metrics::CounterValues;
 use quorate_consensus::{GroupStatus, Role};
-use quorate_machine::{ShardFigures, SubscriptionFigures, TopicFigures};
+use quorate_machine::{ShardStats, SubscriptionStats, TopicStats};
 use quorate_storage::StorageStats;
 use quorate_types::MemoryUse;
 use std::time::Duration;
 
-/// Topics, and subscriptions, of which each is shown, over all groups of the node; a page must stay small enough to be fetched
-/// every few seconds. What was created first is shown.
-pub(crate) const SHOWN_MAX: usize = 1_000;
+/// The maximum number of topics, and of subscriptions, with individual stats on one node. It keeps the metrics page
+/// small enough to be scraped every few seconds. The oldest ones are reported.
+pub(crate) const REPORTED_MAX: usize = 1_000;
 
-/// A node at one moment.
+/// The stats of a node at one moment.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeStats {
     pub(crate) cluster: String,
     pub(crate) node: u64,
     pub(crate) machine_version: u32,
     pub(crate) ready: bool,
-    /// Seconds since 1970.
+    /// When the node started to serve, in seconds since 1970.
     pub(crate) started_at: u64,
     pub(crate) memory: MemoryUse,
     /// Free disk is below the limit: publishes are refused.
@@ -26,26 +26,26 @@ pub(crate) struct NodeStats {
     /// Used memory is above the limit: publishes are refused.
     pub(crate) memory_high: bool,
     pub(crate) free_bytes: u64,
-    pub(crate) counted: Counted,
-    pub(crate) unanswered_bytes: u64,
-    pub(crate) unanswered_bytes_max: u64,
+    pub(crate) counters: CounterValues,
+    pub(crate) pending_bytes: u64,
+    pub(crate) pending_bytes_max: u64,
     pub(crate) storage: StorageStats,
-    /// By id.
+    /// The stats of each local replica, ordered by group ID.
     pub(crate) groups: Vec<GroupStats>,
 }
 
-/// One replica at one moment.
+/// The stats of one replica at one moment.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupStats {
     pub(crate) status: GroupStatus,
-    /// Empty for group 0.
+    /// The group's namespace. Empty for group 0.
     pub(crate) namespace: String,
     /// How far the time of the log is ahead of this node's wall clock.
     pub(crate) time_ahead: Duration,
-    /// Operations of this node that wait for the group's answer.
-    pub(crate) unanswered: usize,
-    /// Empty for group 0.
-    pub(crate) shard: ShardFigures,
+    /// Number of this node's operations that the group has not answered yet.
+    pub(crate) pending_operations: usize,
+    /// The stats of the shard's topics and subscriptions. Empty for group 0.
+    pub(crate) shard: ShardStats,
 }
 
 impl GroupStats {
@@ -53,15 +53,15 @@ impl GroupStats {
         self.status.group.get()
     }
 
-    pub(crate) fn topics(&self) -> &[TopicFigures] {
+    pub(crate) fn topics(&self) -> &[TopicStats] {
         &self.shard.topics
     }
 
-    pub(crate) fn subscriptions(&self) -> &[SubscriptionFigures] {
+    pub(crate) fn subscriptions(&self) -> &[SubscriptionStats] {
         &self.shard.subscriptions
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.status.role == Role::Leader
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate.v1.Access`: users and roles.
+//! `quorate.v1.Access`: manages users and roles, which are stored in the system group (group 0).
 
 use crate::auth::{Caller, Passwords};
 use crate::data::gateway::Gateway;
@@ -6,13 +6,12 @@ use quorate_machine::{AccessChange, Grant, Op, RoleRecord, System, UserChange, U
 use quorate_types::{Filter, GroupId, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
 use quorate_wire::status_of;
 use quorate_wire::v1::{self, access_server::Access};
-use std::fmt::Display;
 use tonic::{Request, Response, Status};
 
-/// All namespaces.
+/// The namespace of a grant that applies to all namespaces.
 const EVERY_NAMESPACE: &str = "*";
 
-/// The service.
+/// Implements `quorate.v1.Access`.
 #[derive(Clone)]
 pub(crate) struct AccessService {
     gateway: Gateway,
@@ -27,32 +26,35 @@ impl AccessService {
     async fn change(&self, change: AccessChange) -> Result<(), Refusal> {
         let gateway = &self.gateway;
         gateway.call(GroupId::SYSTEM, Op::Access(change), gateway.deadline()).await?;
-        // The next call through this node meets the change.
-        gateway.current(GroupId::SYSTEM, gateway.deadline()).await.map(drop)
+        // Wait for the local replica, so that the next call through this node sees the change.
+        gateway.current_replica(GroupId::SYSTEM, gateway.deadline()).await.map(drop)
     }
 
-    async fn look<R>(&self, look: impl FnOnce(&System) -> R) -> Result<R, Refusal> {
+    async fn read_system<R>(&self, read_system: impl FnOnce(&System) -> R) -> Result<R, Refusal> {
         let gateway = &self.gateway;
-        let system = gateway.current(GroupId::SYSTEM, gateway.deadline()).await?;
-        let other = || Refusal::new(Reason::NotReady, "group 0 has no system");
-        system.read(|machine| machine.system().map(look)).ok_or_else(other)
+        let system = gateway.current_replica(GroupId::SYSTEM, gateway.deadline()).await?;
+        let not_ready = || Refusal::new(Reason::NotReady, "group 0 has no system state");
+        system.read(|machine| machine.system().map(read_system)).ok_or_else(not_ready)
     }
 
-    async fn create(&self, m: v1::CreateUserRequest) -> Result<(), Refusal> {
+    async fn handle_create_user(&self, m: v1::CreateUserRequest) -> Result<(), Refusal> {
         let (name, roles) = (user(&m.user)?, roles(&m.roles)?);
         let password = match m.password {
-            Some(password) => Some(self.passwords.hash_of_new(&password).await?),
+            Some(password) => Some(self.passwords.hash_new_password(&password).await?),
             None => None,
         };
-        self.change(AccessChange::CreateUser { user: UserRecord { name, password, roles }, first: false })
-            .await
+        self.change(AccessChange::CreateUser {
+            user: UserRecord { name, password, roles },
+            only_if_first: false,
+        })
+        .await
     }
 
-    async fn change_user_checked(&self, m: v1::ChangeUserRequest) -> Result<(), Refusal> {
+    async fn handle_update_user(&self, m: v1::UpdateUserRequest) -> Result<(), Refusal> {
         let name = user(&m.user)?;
         let password = match (m.password, m.remove_password) {
-            (Some(_), true) => return Err(invalid("a password is either changed or taken away")),
-            (Some(password), false) => Some(Some(self.passwords.hash_of_new(&password).await?)),
+            (Some(_), true) => return Err(Refusal::invalid("cannot both set and remove the password")),
+            (Some(password), false) => Some(Some(self.passwords.hash_new_password(&password).await?)),
             (None, true) => Some(None),
             (None, false) => None,
         };
@@ -61,16 +63,12 @@ impl AccessService {
     }
 }
 
-fn invalid(text: impl Display) -> Refusal {
-    Refusal::new(Reason::InvalidArgument, text.to_string())
-}
-
 fn user(name: &str) -> Result<UserName, Refusal> {
-    UserName::parse(name).map_err(invalid)
+    UserName::parse(name).map_err(Refusal::invalid)
 }
 
 fn role(name: &str) -> Result<RoleName, Refusal> {
-    RoleName::parse(name).map_err(invalid)
+    RoleName::parse(name).map_err(Refusal::invalid)
 }
 
 fn roles(names: &[String]) -> Result<Vec<RoleName>, Refusal> {
@@ -81,24 +79,24 @@ pub(crate) fn grant(given: &v1::Grant) -> Result<Grant, Refusal> {
     let permission = |text: &String| {
         let known = Permission::ALL.map(Permission::as_str).join(", ");
         Permission::from_text(text)
-            .ok_or_else(|| invalid(format!("there is no permission {text:?}: there are {known}")))
+            .ok_or_else(|| Refusal::invalid(format!("unknown permission {text:?}: choose from {known}")))
     };
     let namespace = match given.namespace.as_str() {
         EVERY_NAMESPACE => None,
-        name => Some(NamespaceName::parse(name).map_err(invalid)?),
+        name => Some(NamespaceName::parse(name).map_err(Refusal::invalid)?),
     };
-    let names = Filter::parse(&given.names).map_err(invalid)?;
+    let names = Filter::parse(&given.name_filter).map_err(Refusal::invalid)?;
     let permissions = given.permissions.iter().map(permission).collect::<Result<_, _>>()?;
     Ok(Grant { permissions, namespace, names })
 }
 
-pub(crate) fn grant_message(grant: &Grant) -> v1::Grant {
+pub(crate) fn grant_to_proto(grant: &Grant) -> v1::Grant {
     let namespace = grant.namespace.as_ref().map_or(EVERY_NAMESPACE, |n| n.as_str()).to_owned();
     let permissions = grant.permissions.iter().map(ToString::to_string).collect();
-    v1::Grant { permissions, namespace, names: grant.names.to_string() }
+    v1::Grant { permissions, namespace, name_filter: grant.names.to_string() }
 }
 
-fn user_message(user: &UserRecord) -> v1::User {
+fn user_to_proto(user: &UserRecord) -> v1::User {
     v1::User {
         name: user.name.to_string(),
         roles: user.roles.iter().map(ToString::to_string).collect(),
@@ -106,11 +104,11 @@ fn user_message(user: &UserRecord) -> v1::User {
     }
 }
 
-fn role_message(role: &RoleRecord) -> v1::UserRole {
-    v1::UserRole { name: role.name.to_string(), grants: role.grants.iter().map(grant_message).collect() }
+fn role_to_proto(role: &RoleRecord) -> v1::UserRole {
+    v1::UserRole { name: role.name.to_string(), grants: role.grants.iter().map(grant_to_proto).collect() }
 }
 
-fn answer<T>(outcome: Result<T, Refusal>) -> Result<Response<T>, Status> {
+fn respond<T>(outcome: Result<T, Refusal>) -> Result<Response<T>, Status> {
     outcome.map(Response::new).map_err(|refusal| status_of(&refusal))
 }
 
@@ -122,21 +120,21 @@ impl Access for AccessService {
     ) -> Result<Response<v1::WhoAmIResponse>, Status> {
         let caller = request.extensions().get::<Caller>();
         let user = caller.and_then(Caller::user).unwrap_or_default().to_owned();
-        answer(Ok(v1::WhoAmIResponse { user, roles: caller.map(Caller::roles).unwrap_or_default() }))
+        respond(Ok(v1::WhoAmIResponse { user, roles: caller.map(Caller::roles).unwrap_or_default() }))
     }
 
     async fn create_user(
         &self,
         request: Request<v1::CreateUserRequest>,
     ) -> Result<Response<v1::CreateUserResponse>, Status> {
-        answer(self.create(request.into_inner()).await.map(|()| v1::CreateUserResponse {}))
+        respond(self.handle_create_user(request.into_inner()).await.map(|()| v1::CreateUserResponse {}))
     }
 
-    async fn change_user(
+    async fn update_user(
         &self,
-        request: Request<v1::ChangeUserRequest>,
-    ) -> Result<Response<v1::ChangeUserResponse>, Status> {
-        answer(self.change_user_checked(request.into_inner()).await.map(|()| v1::ChangeUserResponse {}))
+        request: Request<v1::UpdateUserRequest>,
+    ) -> Result<Response<v1::UpdateUserResponse>, Status> {
+        respond(self.handle_update_user(request.into_inner()).await.map(|()| v1::UpdateUserResponse {}))
     }
 
     async fn delete_user(
@@ -145,15 +143,15 @@ impl Access for AccessService {
     ) -> Result<Response<v1::DeleteUserResponse>, Status> {
         let done =
             async { self.change(AccessChange::DeleteUser { user: user(&request.get_ref().user)? }).await };
-        answer(done.await.map(|()| v1::DeleteUserResponse {}))
+        respond(done.await.map(|()| v1::DeleteUserResponse {}))
     }
 
     async fn list_users(
         &self,
         _: Request<v1::ListUsersRequest>,
     ) -> Result<Response<v1::ListUsersResponse>, Status> {
-        let users = self.look(|system| system.users().iter().map(user_message).collect()).await;
-        answer(users.map(|users| v1::ListUsersResponse { users }))
+        let users = self.read_system(|system| system.users().iter().map(user_to_proto).collect()).await;
+        respond(users.map(|users| v1::ListUsersResponse { users }))
     }
 
     async fn put_role(
@@ -165,7 +163,7 @@ impl Access for AccessService {
             let grants = given.grants.iter().map(grant).collect::<Result<_, _>>()?;
             self.change(AccessChange::PutRole { role: RoleRecord { name: role(&given.name)?, grants } }).await
         };
-        answer(done.await.map(|()| v1::PutRoleResponse {}))
+        respond(done.await.map(|()| v1::PutRoleResponse {}))
     }
 
     async fn delete_role(
@@ -174,14 +172,14 @@ impl Access for AccessService {
     ) -> Result<Response<v1::DeleteRoleResponse>, Status> {
         let done =
             async { self.change(AccessChange::DeleteRole { role: role(&request.get_ref().role)? }).await };
-        answer(done.await.map(|()| v1::DeleteRoleResponse {}))
+        respond(done.await.map(|()| v1::DeleteRoleResponse {}))
     }
 
     async fn list_roles(
         &self,
         _: Request<v1::ListRolesRequest>,
     ) -> Result<Response<v1::ListRolesResponse>, Status> {
-        let roles = self.look(|system| system.roles().iter().map(role_message).collect()).await;
-        answer(roles.map(|roles| v1::ListRolesResponse { roles }))
+        let roles = self.read_system(|system| system.roles().iter().map(role_to_proto).collect()).await;
+        respond(roles.map(|roles| v1::ListRolesResponse { roles }))
     }
 }

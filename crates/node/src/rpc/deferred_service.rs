@@ -1,7 +1,8 @@
-//! Services that listen before they can serve.
+//! A gRPC service that accepts connections before its implementation exists.
 //!
-//! A node binds its ports at once, so that a port in use is noticed at once and peers can ask who it is; but
-//! until it belongs to a cluster it has nothing to serve with. Until then a call is answered `NOT_READY`.
+//! A node binds its ports at startup, so that a port conflict is detected immediately and peers can ask for its
+//! identity. It cannot create its services until it belongs to a cluster. Until then, calls are refused with
+//! `NOT_READY`.
 
 use quorate_types::{Reason, Refusal};
 use quorate_wire::status_of;
@@ -10,25 +11,25 @@ use std::sync::{Arc, OnceLock};
 use tonic::codegen::{BoxFuture, Context, Poll, Service, http};
 use tonic::server::NamedService;
 
-/// A gRPC service that is handed in later. Clones share it.
+/// A gRPC service whose implementation is set later. Clones share the implementation.
 pub(crate) struct DeferredService<S>(Arc<OnceLock<S>>);
 
 impl<S> DeferredService<S> {
-    /// Not ready.
+    /// Creates a service that refuses all calls until [`Self::set`] is called.
     #[must_use]
     pub(crate) fn new() -> Self {
         Self(Arc::new(OnceLock::new()))
     }
 
-    /// From now on calls go to `service`. Only the first one counts.
+    /// Sets the implementation. Later calls of this method have no effect.
     pub(crate) fn set(&self, service: S) {
-        // A second one would be another node's: nothing sets it twice.
+        // A node sets each service only once.
         drop(self.0.set(service));
     }
 }
 
 impl<S> DeferredService<S> {
-    /// What was handed in.
+    /// The implementation, if it has been set.
     #[must_use]
     pub(crate) fn get(&self) -> Option<&S> {
         self.0.get()
@@ -69,7 +70,7 @@ where
         match self.0.get() {
             Some(service) => Box::pin(service.clone().call(request)),
             None => {
-                let text = "the node does not belong to a cluster yet: try again, or another node";
+                let text = "the node does not belong to a cluster yet: try again, or use another node";
                 let status = status_of(&Refusal::new(Reason::NotReady, text));
                 Box::pin(async move { Ok(status.into_http()) })
             }

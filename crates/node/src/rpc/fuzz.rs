@@ -1,30 +1,30 @@
-//! Fuzz targets of what clients and other nodes ask for: see docs/fuzzing.md.
+//! Fuzz targets for the requests of clients and other nodes: see docs/development/fuzzing.md.
 
-use crate::rpc::access::{grant, grant_message};
-use crate::rpc::admin::view::{
-    config_of_subscription, config_of_topic, seek_of, selector_of, start_of, subscription_config,
-    topic_config,
+use crate::rpc::access::{grant, grant_to_proto};
+use crate::rpc::admin::convert::{subscription_config_to_proto, topic_config_to_proto};
+use crate::rpc::admin::parse::{
+    parse_seek, parse_selector, parse_start, parse_subscription_config, parse_topic_config,
 };
-use crate::rpc::backup::parts::{step_of, token_of};
-use crate::rpc::consumer::{settlements, token};
+use crate::rpc::backup::parts::{parse_part, parse_restore_token};
+use crate::rpc::consumer::{parse_consumer_token, settlements};
 use crate::rpc::peers::forward::check_operation;
 use bytes::Bytes;
 use prost::Message;
-use quorate_fuzz::{Seen, Source, peak_bytes, run};
+use quorate_fuzz::{InputStats, Source, peak_bytes, run};
 use quorate_machine::{Envelope, Publish, Publishes, RestoreStep, block, entry};
 use quorate_types::Refusal;
-use quorate_wire::v1::{self, copy_part::Part, seek_subscription_request::To};
+use quorate_wire::v1::{self, backup_part::Part, seek_subscription_request::To};
 
-/// A message of that kind, with any of its fields.
+/// Generates a message of type `T` with arbitrary fields.
 fn any<T: Message + Default>(source: &mut Source<'_>) -> T {
-    let bytes = source.fields(|bytes| T::decode(bytes).is_ok());
+    let bytes = source.protobuf_message(|bytes| T::decode(bytes).is_ok());
     T::decode(&bytes[..]).unwrap()
 }
 
-fn note<T>(seen: &Seen, read: &Result<T, Refusal>) {
-    seen.damaged(read.is_ok());
+fn record_result<T>(seen: &InputStats, read: &Result<T, Refusal>) {
+    seen.count_damaged(read.is_ok());
     if read.is_ok() {
-        seen.valid();
+        seen.count_valid();
     }
 }
 
@@ -33,43 +33,44 @@ fn fuzz_admin_request() {
     run!(|source, seen| {
         match source.byte() % 6 {
             0 => {
-                let read = config_of_topic(Some(any(source)));
-                note(seen, &read);
+                let read = parse_topic_config(Some(any(source)));
+                record_result(seen, &read);
                 if let Ok(read) = read {
-                    assert_eq!(config_of_topic(Some(topic_config(&read))), Ok(read));
+                    assert_eq!(parse_topic_config(Some(topic_config_to_proto(&read))), Ok(read));
                 }
             }
             1 => {
-                let read = config_of_subscription(Some(any(source)));
-                note(seen, &read);
+                let read = parse_subscription_config(Some(any(source)));
+                record_result(seen, &read);
                 if let Ok(read) = read {
-                    // What gives way when a backlog without bounds is full is nobody's business.
-                    let message = subscription_config(&read);
-                    let again =
-                        config_of_subscription(Some(message.clone())).map(|read| subscription_config(&read));
+                    // Compare the messages, because the `when_full` policy of an unlimited backlog does not survive the
+                    // round trip.
+                    let message = subscription_config_to_proto(&read);
+                    let again = parse_subscription_config(Some(message.clone()))
+                        .map(|read| subscription_config_to_proto(&read));
                     assert_eq!(again, Ok(message));
                 }
             }
-            2 => note(seen, &selector_of(&any::<v1::Binding>(source))),
+            2 => record_result(seen, &parse_selector(&any::<v1::Binding>(source))),
             3 => {
                 let to = any::<v1::SeekSubscriptionRequest>(source).to.unwrap_or(To::Mark(source.text()));
-                note(seen, &seek_of(Some(&to)));
-                start_of(Some(any(source)));
+                record_result(seen, &parse_seek(Some(&to)));
+                parse_start(Some(any(source)));
             }
             4 => {
                 let read = grant(&any::<v1::Grant>(source));
-                note(seen, &read);
+                record_result(seen, &read);
                 if let Ok(read) = read {
-                    assert_eq!(grant(&grant_message(&read)), Ok(read));
+                    assert_eq!(grant(&grant_to_proto(&read)), Ok(read));
                 }
             }
             _ => {
                 let given = v1::Grant {
                     permissions: vec!["publish".to_owned()],
                     namespace: source.text(),
-                    names: source.text(),
+                    name_filter: source.text(),
                 };
-                note(seen, &grant(&given));
+                record_result(seen, &grant(&given));
             }
         }
     });
@@ -80,38 +81,41 @@ fn fuzz_settle() {
     run!(|source, seen| {
         let given: Vec<v1::Settlement> = (0..source.below(4)).map(|_| any(source)).collect();
         let read = settlements(&given);
-        note(seen, &read);
+        record_result(seen, &read);
         if let Ok(read) = read {
             assert_eq!(read.len(), given.len());
             assert!(read.iter().all(|settlement| settlement.first <= settlement.last));
         }
-        // Most drawn verdicts are none.
+        // Most random verdicts are invalid, so also try one from the valid range.
         let verdict = i32::from(source.byte() % 6);
         let one = v1::Settlement { verdict, last: source.number(), ..Default::default() };
-        note(seen, &settlements(&[one]));
+        record_result(seen, &settlements(&[one]));
         let bytes = source.bytes(20);
-        assert_eq!((token(&bytes).is_ok(), token_of(&bytes).is_ok()), (bytes.len() == 16, bytes.len() == 16));
+        assert_eq!(
+            (parse_consumer_token(&bytes).is_ok(), parse_restore_token(&bytes).is_ok()),
+            (bytes.len() == 16, bytes.len() == 16)
+        );
     });
 }
 
-/// A part of a backup's file, as a client sends it.
+/// Fuzzes a part of a backup file, as a client sends it during a restore.
 #[test]
 fn fuzz_copy_part() {
     run!(|source, seen| {
         let part = match source.byte() % 4 {
-            0 => Part::Head(v1::CopyHead { shard: 1, shards: 2, ..any(source) }),
+            0 => Part::Header(v1::BackupHeader { shard: 1, shards: 2, ..any(source) }),
             1 => Part::Rows(any(source)),
             2 => Part::Entries(any(source)),
-            _ => Part::End(any(source)),
+            _ => Part::Trailer(any(source)),
         };
-        let mut bytes = v1::CopyPart { part: Some(part) }.encode_to_vec();
+        let mut bytes = v1::BackupPart { part: Some(part) }.encode_to_vec();
         if source.flip() {
             source.damage(&mut bytes);
         }
-        let Ok(part) = v1::CopyPart::decode(&bytes[..]) else { return seen.damaged(false) };
-        let (read, peak) = peak_bytes(|| step_of(part));
+        let Ok(part) = v1::BackupPart::decode(&bytes[..]) else { return seen.count_damaged(false) };
+        let (read, peak) = peak_bytes(|| parse_part(part));
         assert!(peak <= (64 << 10) + 64 * bytes.len(), "{peak} bytes for {}", bytes.len());
-        note(seen, &read);
+        record_result(seen, &read);
         if let Ok((RestoreStep::Blocks(entries), payload)) = read {
             let sum: usize = entries.iter().map(|entry| entry.fragment_bytes as usize).sum();
             assert_eq!(sum, payload.len());
@@ -130,7 +134,7 @@ fn publish(source: &mut Source<'_>) -> Option<(Publish, Bytes)> {
     Some((publish, fragment))
 }
 
-/// An operation of another node's gateway, and the payloads beside it.
+/// Fuzzes an operation that another node forwards, together with its payloads.
 #[test]
 fn fuzz_forwarded() {
     run!(|source, seen| {
@@ -144,19 +148,19 @@ fn fuzz_forwarded() {
             envelope.op =
                 quorate_machine::Op::PublishEach(Publishes::new(all.iter().map(|(publish, _)| publish)));
         }
-        seen.valid();
+        seen.count_valid();
         let mut bytes = entry::encode_envelope(&envelope).to_vec();
         match source.byte() % 4 {
             0 => source.damage(&mut bytes),
             1 => source.damage(&mut fragment),
             _ => {}
         }
-        let Ok(envelope) = crate::data::forwarder::decode_envelope(&bytes) else {
-            return seen.damaged(false);
+        let Ok(envelope) = entry::decode_envelope(&bytes) else {
+            return seen.count_damaged(false);
         };
         let fragment = Bytes::from(fragment);
         let checked = check_operation(&envelope, &fragment);
-        seen.damaged(checked.is_ok());
+        seen.count_damaged(checked.is_ok());
         if checked.is_ok() {
             assert_eq!(envelope.op.fragment_bytes(), fragment.len() as u64);
         }

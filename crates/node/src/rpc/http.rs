@@ -1,8 +1,8 @@
-//! `/metrics`, `/healthz`, `/startupz`, `/readyz`.
+//! The HTTP endpoints for monitoring: `/metrics`, `/healthz`, `/startupz` and `/readyz`.
 
 use crate::net::Port;
 use crate::observe::metrics::Metrics;
-use crate::observe::stats::SHOWN_MAX;
+use crate::observe::stats::REPORTED_MAX;
 use crate::rpc::node_status::NodeStatus;
 use axum::Router;
 use axum::extract::State;
@@ -19,32 +19,33 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The size of a request's head. This is the least that hyper allows.
+/// Maximum size of a request's head. This is the smallest limit that hyper allows.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 
 /// A page of metrics that is still being sent is used for other requests for this long. Otherwise each client that reads slowly would
 /// hold its own page, which can have megabytes.
 const SHARE_METRICS_FOR: Duration = Duration::from_secs(1);
 
-/// What the pages show.
+/// The data sources of the endpoints.
 #[derive(Clone)]
-pub(crate) struct Pages {
+pub(crate) struct Endpoints {
     pub(crate) metrics: Arc<Metrics>,
     /// Set once the node belongs to a cluster.
     pub(crate) status: Arc<OnceLock<NodeStatus>>,
-    /// The data directory belonged to a cluster when this process started: there is something to recover.
-    pub(crate) returning: bool,
+    /// Whether the data directory already belonged to a cluster when this process started, so that there is state to
+    /// recover.
+    pub(crate) is_restart: bool,
 }
 
 /// Serves until stopped. Each connection serves one request. It stays anonymous, so the port closes it after 10 s at the latest.
-pub(crate) async fn serve(port: Port, pages: Pages, stop: CancellationToken) {
+pub(crate) async fn serve(port: Port, endpoints: Endpoints, stop: CancellationToken) {
     let latest = Arc::new(Mutex::new(LatestMetrics { text: Weak::new(), rendered: Instant::now() }));
     let router = Router::new()
-        .route("/metrics", get(move |State(pages): State<Pages>| metrics(pages, latest)))
+        .route("/metrics", get(move |State(endpoints): State<Endpoints>| metrics(endpoints, latest)))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/startupz", get(started))
         .route("/readyz", get(ready))
-        .with_state(pages);
+        .with_state(endpoints);
     port.serve(stop, move |connection, _| async move {
         let served = http1::Builder::new()
             .keep_alive(false)
@@ -57,7 +58,7 @@ pub(crate) async fn serve(port: Port, pages: Pages, stop: CancellationToken) {
     .await;
 }
 
-/// The most recent page of metrics, as long as a response holds it.
+/// The most recently rendered metrics page. It is kept only while a response still holds it.
 struct LatestMetrics {
     text: Weak<String>,
     rendered: Instant,
@@ -71,46 +72,48 @@ impl AsRef<[u8]> for SharedText {
     }
 }
 
-async fn metrics(pages: Pages, latest: Arc<Mutex<LatestMetrics>>) -> Response {
+async fn metrics(endpoints: Endpoints, latest: Arc<Mutex<LatestMetrics>>) -> Response {
     let mut latest = latest.lock().await;
     let text = match latest.text.upgrade().filter(|_| latest.rendered.elapsed() < SHARE_METRICS_FOR) {
         Some(text) => text,
-        None => match pages.metrics.render(pages.status.get().map(|status| status.stats(SHOWN_MAX))) {
-            Ok(text) => {
-                let text = Arc::new(text);
-                *latest = LatestMetrics { text: Arc::downgrade(&text), rendered: Instant::now() };
-                text
+        None => {
+            match endpoints.metrics.render(endpoints.status.get().map(|status| status.stats(REPORTED_MAX))) {
+                Ok(text) => {
+                    let text = Arc::new(text);
+                    *latest = LatestMetrics { text: Arc::downgrade(&text), rendered: Instant::now() };
+                    text
+                }
+                Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
             }
-            Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-        },
+        }
     };
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, kind)], Bytes::from_owner(SharedText(text))).into_response()
 }
 
-/// 200 when what this node has on its disk is recovered, else 503 and what is not. It waits for nobody else: a cluster that
-/// cannot form, or a majority that is away, is no reason to start this process again.
-async fn started(State(pages): State<Pages>) -> Response {
-    let missing = match pages.status.get() {
+/// `/startupz`: 200 once the node has recovered the data on its disk, otherwise 503 with the reason. This does not
+/// depend on other nodes, because restarting this process would not help a cluster that cannot form or has no majority.
+async fn started(State(endpoints): State<Endpoints>) -> Response {
+    let problem = match endpoints.status.get() {
         Some(status) => status.recovering(),
-        None if pages.returning => Some("group 0 is being recovered".to_owned()),
+        None if endpoints.is_restart => Some("group 0 is being recovered".to_owned()),
         None => None,
     };
-    answer("started", missing)
+    probe_response("started", problem)
 }
 
-/// 200 when this node serves as a voter of all its groups, else 503 and why not.
-async fn ready(State(pages): State<Pages>) -> Response {
-    let unready = match pages.status.get() {
-        Some(status) => status.unready(),
+/// `/readyz`: 200 if this node serves as a voter of all its groups, otherwise 503 with the reason.
+async fn ready(State(endpoints): State<Endpoints>) -> Response {
+    let unready = match endpoints.status.get() {
+        Some(status) => status.unready_reason(),
         None => Some("the node does not belong to a cluster yet".to_owned()),
     };
-    answer("ready", unready)
+    probe_response("ready", unready)
 }
 
-fn answer(good: &str, missing: Option<String>) -> Response {
-    match missing {
-        None => format!("{good}\n").into_response(),
+fn probe_response(ok_text: &str, problem: Option<String>) -> Response {
+    match problem {
+        None => format!("{ok_text}\n").into_response(),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
     }
 }
@@ -119,20 +122,20 @@ fn answer(good: &str, missing: Option<String>) -> Response {
 mod tests {
     use super::*;
 
-    /// A node that has not found its cluster yet.
-    async fn before_a_cluster(returning: bool) -> (StatusCode, StatusCode) {
-        let pages = Pages {
+    /// The statuses of `/startupz` and `/readyz` on a node that has not joined its cluster yet.
+    async fn statuses_before_joining(is_restart: bool) -> (StatusCode, StatusCode) {
+        let endpoints = Endpoints {
             metrics: Arc::new(Metrics::new(Vec::new())),
             status: Arc::new(OnceLock::new()),
-            returning,
+            is_restart,
         };
-        (started(State(pages.clone())).await.status(), ready(State(pages)).await.status())
+        (started(State(endpoints.clone())).await.status(), ready(State(endpoints)).await.status())
     }
 
     #[tokio::test]
-    async fn new_node_has_started_before_it_is_ready_and_one_with_groups_only_when_they_run() {
-        assert_eq!(before_a_cluster(false).await, (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE));
+    async fn new_node_is_started_at_once_but_restarted_node_only_after_recovery() {
+        assert_eq!(statuses_before_joining(false).await, (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE));
         let both = (StatusCode::SERVICE_UNAVAILABLE, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(before_a_cluster(true).await, both);
+        assert_eq!(statuses_before_joining(true).await, both);
     }
 }

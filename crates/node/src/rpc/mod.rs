@@ -21,11 +21,21 @@ mod requests;
 pub(crate) mod servers;
 mod session;
 
-use crate::auth::{Caller, Checked};
+use crate::auth::{CachedCaller, Caller};
+use quorate_machine::Answer;
+use quorate_types::{Reason, Refusal};
 
 /// The caller of a request. A request without one has no permissions.
-fn caller<R>(request: &tonic::Request<R>) -> Checked {
-    request.extensions().get::<Caller>().unwrap_or(&Caller::NOBODY).checked()
+fn caller<R>(request: &tonic::Request<R>) -> CachedCaller {
+    request.extensions().get::<Caller>().unwrap_or(&Caller::ANONYMOUS).with_cache()
+}
+
+/// The refusal for an answer that does not belong to the operation.
+fn unexpected_answer(answer: &Answer) -> Refusal {
+    Refusal::new(
+        Reason::NotReady,
+        format!("the leader runs an incompatible version (it answered {answer:?})"),
+    )
 }
 
 pub(crate) use access::AccessService;

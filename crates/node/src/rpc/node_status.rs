@@ -6,7 +6,7 @@ use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::data::pressure::Pressure;
 use crate::observe::stats::{GroupStats, NodeStats};
-use quorate_consensus::{Group, Pulse, Registry};
+use quorate_consensus::{Group, Registry, TickSchedule};
 use quorate_machine::{Machine, System};
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Millis, NodeId};
@@ -15,15 +15,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A node whose replica is more entries behind its leader is not ready. An operator stops the next node when this one is ready, and
-/// the cluster would wait for it.
+/// A node is not ready while one of its replicas lags its leader by more entries than this. In a rolling restart, an
+/// operator stops the next node once this one is ready, and commits would then have to wait for this node to catch up.
 const READY_LAG_MAX: u64 = 1_000;
 
-/// Reads what this node knows about itself. Changes nothing. Clone handle.
+/// A read-only view of this node's health and statistics. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeStatus(Arc<Sources>);
 
-/// Where the answers come from.
+/// The components that [`NodeStatus`] reads.
 pub(crate) struct Sources {
     pub(crate) gateway: Gateway,
     pub(crate) registry: Registry,
@@ -58,33 +58,33 @@ impl NodeStatus {
         &self.0.drain_wait
     }
 
-    /// The replicas that run here.
+    /// The replicas that run on this node.
     pub(crate) fn groups(&self) -> Vec<Group> {
         self.0.registry.groups()
     }
 
-    /// The common moments of this node's periodic work.
-    pub(crate) fn pulse(&self) -> Pulse {
-        self.0.registry.pulse()
+    /// The shared schedule of this node's periodic tasks.
+    pub(crate) fn schedule(&self) -> TickSchedule {
+        self.0.registry.tick_schedule()
     }
 
-    /// Which of this node's groups are on its disk but do not run yet. `None` when all have been recovered. Groups that have to be
-    /// copied from other nodes do not count.
+    /// Describes the groups that are on this node's disk but not running yet. `None` when all have been recovered.
+    /// Groups that must be copied from other nodes do not count.
     pub(crate) fn recovering(&self) -> Option<String> {
         let Sources { storage, state, registry, .. } = &*self.0;
         let mut groups = storage.groups();
         let me = self.me();
-        state.read(|system| groups.retain(|group| system.is_on(*group, me)))?;
+        state.read(|system| groups.retain(|group| system.has_replica_on(*group, me)))?;
         groups.retain(|group| registry.group(*group).is_none());
-        (!groups.is_empty()).then(|| format!("{} groups that are on the disk do not run yet", groups.len()))
+        (!groups.is_empty()).then(|| format!("{} groups on the disk are not running yet", groups.len()))
     }
 
     /// Why this node is not ready to serve. `None` when it votes in all its groups, has nearly caught up with their leaders, and has
     /// heard from them recently. A node without groups is ready: it forwards calls to other nodes.
-    pub(crate) fn unready(&self) -> Option<String> {
+    pub(crate) fn unready_reason(&self) -> Option<String> {
         let Sources { gateway, state, .. } = &*self.0;
         if gateway.is_draining() {
-            let why = if gateway.is_ending() { "stopping" } else { "being drained" };
+            let why = if gateway.is_shutting_down() { "stopping" } else { "being drained" };
             return Some(format!("the node is {why}"));
         }
         let (groups, me) = (self.groups(), self.me());
@@ -93,16 +93,20 @@ impl NodeStatus {
             Some(placed_on(s, me))
         });
         match placed.flatten() {
-            None => return Some("group 0 does not say yet which groups run here".to_owned()),
+            None => return Some("the placement of groups on this node is not known yet".to_owned()),
             Some(placed) if groups.len() <= placed => {
-                return Some(format!("{} of {} groups run here so far", groups.len(), placed + 1));
+                return Some(format!(
+                    "only {} of {} groups are running on this node",
+                    groups.len(),
+                    placed + 1
+                ));
             }
             Some(_) => {}
         }
-        groups.iter().find_map(|group| self.unready_in(group))
+        groups.iter().find_map(|group| self.group_unready_reason(group))
     }
 
-    fn unready_in(&self, group: &Group) -> Option<String> {
+    fn group_unready_reason(&self, group: &Group) -> Option<String> {
         let Sources { gateway, state, .. } = &*self.0;
         let (id, me, liveness) = (group.id(), gateway.me(), gateway.liveness());
         let votes = state.read(|system| should_vote(system, group, me.node)).unwrap_or(true);
@@ -110,12 +114,12 @@ impl NodeStatus {
             // The replica is being built or removed, and other nodes serve the group.
             return None;
         }
-        // Until the former incarnation of this node has left the voters, its place in the majority is empty: stopping another node
-        // because this one is ready could cost the majority. A change of members counts from its append (Raft §6) and ends when it
-        // is applied, so both are checked.
+        // Until the previous incarnation of this node is removed from the voters, its vote is missing. Stopping another
+        // node because this one is ready could then lose the majority. A membership change takes effect when it is
+        // appended (Raft §6) and is complete when it is applied, so check both.
         for members in [group.members(), group.applied_members()] {
             if !votes && !members.learners.contains(&me) && !members.voters.contains(&me) {
-                return Some(format!("this node has no part in group {id} yet"));
+                return Some(format!("this node is not a member of group {id} yet"));
             }
             if votes && !members.voters.contains(&me) {
                 return Some(format!("this node is not a voter of group {id} yet"));
@@ -124,56 +128,56 @@ impl NodeStatus {
                 return Some(format!("the voters of group {id} are changing"));
             }
             if members.voters.iter().any(|voter| voter.node == me.node && *voter != me) {
-                return Some(format!("group {id} still counts a former life of this node"));
+                return Some(format!("group {id} still has a previous incarnation of this node as a voter"));
             }
         }
         if !liveness.may_deliver(id) {
             return Some(format!("the leader of group {id} does not answer this node"));
         }
         let lag = liveness.leader_index(id).saturating_sub(*group.applied().borrow());
-        (lag > READY_LAG_MAX).then(|| format!("this node is {lag} entries of group {id} behind its leader"))
+        (lag > READY_LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
     }
 
-    /// Entries of the log that are damaged on this disk and not repaired yet.
+    /// Number of log entries that are damaged on this disk and not yet repaired.
     pub(crate) fn damaged_entries(&self) -> u64 {
-        self.0.storage.damaged().len() as u64
+        self.0.storage.log().damaged().len() as u64
     }
 
-    /// The statistics of this moment, with at most `shown_max` topics and as many subscriptions.
+    /// The current statistics, with at most `shown_max` topics and as many subscriptions.
     pub(crate) fn stats(&self, shown_max: usize) -> NodeStats {
         let Sources { gateway, storage, pressure, .. } = &*self.0;
         let (mut topics_max, mut subscriptions_max) = (shown_max, shown_max);
         let namespaces = self.namespaces();
         let mut groups = Vec::new();
         for group in self.groups() {
-            let shard = group.read(|m| m.shard().map(|s| s.figures(topics_max, subscriptions_max)));
+            let shard = group.read(|m| m.shard().map(|s| s.stats(topics_max, subscriptions_max)));
             let shard = shard.unwrap_or_default();
             topics_max -= shard.topics.len();
             subscriptions_max -= shard.subscriptions.len();
-            let running = gateway.running(group.id());
+            let running = gateway.local_group(group.id());
             groups.push(GroupStats {
                 status: group.status(),
                 namespace: namespaces.get(&group.id()).cloned().unwrap_or_default(),
                 time_ahead: self.time_ahead(&group),
-                unanswered: running.map_or(0, |running| running.forwarder.unanswered()),
+                pending_operations: running.map_or(0, |running| running.forwarder.pending_operations()),
                 shard,
             });
         }
-        let (unanswered_bytes, unanswered_bytes_max) = gateway.unanswered_bytes();
-        let short = pressure.own();
+        let (pending_bytes, pending_bytes_max) = gateway.pending_bytes();
+        let shortage = pressure.own();
         NodeStats {
             cluster: gateway.cluster().to_string(),
             node: self.me().get(),
             machine_version: Machine::VERSION,
-            ready: self.unready().is_none(),
+            ready: self.unready_reason().is_none(),
             started_at: (self.wall_clock().get() / 1_000).saturating_sub(self.uptime().as_secs()),
             memory: pressure.memory(),
-            disk_low: short.disk,
-            memory_high: short.memory,
+            disk_low: shortage.disk,
+            memory_high: shortage.memory,
             free_bytes: pressure.free_bytes(),
-            counted: gateway.metrics().counted(),
-            unanswered_bytes,
-            unanswered_bytes_max,
+            counters: gateway.metrics().values(),
+            pending_bytes,
+            pending_bytes_max,
             storage: storage.stats(),
             groups,
         }

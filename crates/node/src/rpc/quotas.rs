@@ -1,20 +1,20 @@
-//! `quorate.v1.Quotas`.
+//! `quorate.v1.Quotas`: manages the quotas of namespaces and users, which are stored in the system group (group 0).
 
 use crate::data::gateway::Gateway;
-use quorate_machine::{Op, Quota, QuotaOf};
-use quorate_types::{GroupId, Reason, Refusal};
+use quorate_machine::{Op, Quota, QuotaTarget};
+use quorate_types::{GroupId, Refusal};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, quota, quotas_server::Quotas};
 use tonic::{Request, Response, Status};
 
-/// The service.
+/// Implements `quorate.v1.Quotas`.
 #[derive(Clone)]
 pub(crate) struct QuotasService {
     gateway: Gateway,
 }
 
 impl QuotasService {
-    /// Through this gateway.
+    /// Creates a service that reaches the system group through `gateway`.
     pub(crate) fn new(gateway: Gateway) -> Self {
         Self { gateway }
     }
@@ -24,9 +24,9 @@ impl QuotasService {
     }
 
     async fn all(&self) -> Result<Vec<v1::Quota>, Refusal> {
-        let system = self.gateway.current(GroupId::SYSTEM, self.gateway.deadline()).await?;
+        let system = self.gateway.current_replica(GroupId::SYSTEM, self.gateway.deadline()).await?;
         let quotas = system.read(|m| m.system().map(|system| system.quotas())).unwrap_or_default();
-        Ok(quotas.iter().map(message).collect())
+        Ok(quotas.iter().map(quota_to_proto).collect())
     }
 }
 
@@ -38,15 +38,15 @@ impl Quotas for QuotasService {
     ) -> Result<Response<v1::PutQuotaResponse>, Status> {
         let put = async {
             let quota = request.into_inner().quota.unwrap_or_default();
-            let of = of(quota.of.as_ref())?;
+            let target = parse_scope(quota.scope.as_ref())?;
             let quota = Quota {
                 messages_per_second: quota.messages_per_second,
                 bytes_per_second: quota.bytes_per_second,
                 streams_max: quota.streams_max,
             };
-            self.change(Op::PutQuota { of, quota }).await
+            self.change(Op::PutQuota { target, quota }).await
         };
-        put.await.map(|()| Response::new(v1::PutQuotaResponse {})).map_err(|r| self.gateway.status(&r))
+        self.gateway.respond(put.await.map(|()| v1::PutQuotaResponse {}))
     }
 
     async fn delete(
@@ -54,40 +54,35 @@ impl Quotas for QuotasService {
         request: Request<v1::DeleteQuotaRequest>,
     ) -> Result<Response<v1::DeleteQuotaResponse>, Status> {
         let deleted = async {
-            let of = of(request.into_inner().quota.unwrap_or_default().of.as_ref())?;
-            self.change(Op::DeleteQuota { of }).await
+            let target = parse_scope(request.into_inner().quota.unwrap_or_default().scope.as_ref())?;
+            self.change(Op::DeleteQuota { target }).await
         };
-        deleted.await.map(|()| Response::new(v1::DeleteQuotaResponse {})).map_err(|r| self.gateway.status(&r))
+        self.gateway.respond(deleted.await.map(|()| v1::DeleteQuotaResponse {}))
     }
 
     async fn list(
         &self,
         _: Request<v1::ListQuotasRequest>,
     ) -> Result<Response<v1::ListQuotasResponse>, Status> {
-        let listed = self.all().await;
-        listed
-            .map(|quotas| Response::new(v1::ListQuotasResponse { quotas }))
-            .map_err(|r| self.gateway.status(&r))
+        self.gateway.respond(self.all().await.map(|quotas| v1::ListQuotasResponse { quotas }))
     }
 }
 
-fn of(given: Option<&quota::Of>) -> Result<QuotaOf, Refusal> {
+fn parse_scope(given: Option<&quota::Scope>) -> Result<QuotaTarget, Refusal> {
     match given {
-        Some(quota::Of::Namespace(name)) => Ok(QuotaOf::Namespace(wire::namespace(name)?)),
-        Some(quota::Of::User(name)) => Ok(QuotaOf::User(name.clone())),
-        None => {
-            Err(Refusal::new(Reason::InvalidArgument, "the quota is nobody's: name a namespace or a user"))
-        }
+        Some(quota::Scope::Namespace(name)) => Ok(QuotaTarget::Namespace(wire::namespace(name)?)),
+        Some(quota::Scope::User(name)) => Ok(QuotaTarget::User(name.clone())),
+        None => Err(Refusal::invalid("a quota must name a namespace or a user")),
     }
 }
 
-fn message((of, quota): (&QuotaOf, &Quota)) -> v1::Quota {
+fn quota_to_proto((of, quota): (&QuotaTarget, &Quota)) -> v1::Quota {
     let of = match of {
-        QuotaOf::Namespace(name) => quota::Of::Namespace(name.to_string()),
-        QuotaOf::User(name) => quota::Of::User(name.clone()),
+        QuotaTarget::Namespace(name) => quota::Scope::Namespace(name.to_string()),
+        QuotaTarget::User(name) => quota::Scope::User(name.clone()),
     };
     v1::Quota {
-        of: Some(of),
+        scope: Some(of),
         messages_per_second: quota.messages_per_second,
         bytes_per_second: quota.bytes_per_second,
         streams_max: quota.streams_max,

@@ -1,9 +1,10 @@
-//! `quorate.v1.Requests`: inboxes, and replies to those of any node.
+//! `quorate.v1.Requests`: request/reply. A requester opens an *inbox*, a stream on one node. A responder sends its
+//! reply to the inbox's address through any node.
 
 use crate::data::gateway::Gateway;
-use crate::data::inboxes::{Address, Inboxes, Opened, Token, no_inbox};
+use crate::data::inboxes::{Address, InboxReceiver, Inboxes, Token, no_inbox};
 use futures::stream::BoxStream;
-use quorate_types::probe;
+use quorate_types::simulation;
 use quorate_types::{GroupId, NodeId, Reason, Refusal, Voter};
 use quorate_wire::peer;
 use quorate_wire::v1::open_inbox_response::Response as InboxEvent;
@@ -17,7 +18,7 @@ use tonic::{Request, Response, Status};
 /// How long another node may take to put a reply into its inbox.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The service.
+/// Implements `quorate.v1.Requests`.
 #[derive(Clone)]
 pub(crate) struct RequestsService {
     gateway: Gateway,
@@ -48,21 +49,21 @@ impl RequestsService {
             token: address.inbox.to_vec().into(),
             reply: prost::Message::encode_to_vec(&reply).into(),
         };
-        probe::sometimes("reply put into another node's inbox");
+        simulation::reached("reply put into another node's inbox");
         let mut peer = self.gateway.peer(&at)?;
         match timeout(FORWARD_TIMEOUT, peer.reply(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(refusal_of(&status)),
             Err(_) => {
-                let text = format!("node {} did not take the reply in time: it may be gone", address.node);
+                let text = format!("node {} did not accept the reply in time: it may be down", address.node);
                 Err(Refusal::new(Reason::Unavailable, text))
             }
         }
     }
 
-    /// A node of the cluster in its present life, and where peers reach it.
+    /// The current incarnation and the peer address of a node.
     fn peer(&self, node: NodeId) -> Option<(Voter, String)> {
-        let system = self.gateway.running(GroupId::SYSTEM).ok()?.group;
+        let system = self.gateway.local_group(GroupId::SYSTEM).ok()?.group;
         let nodes = system.read(|m| m.system().map(|system| system.nodes()))?;
         let record = nodes.into_iter().find(|record| record.node == node)?;
         Some((record.voter(), record.peer_address))
@@ -78,9 +79,7 @@ impl Requests for RequestsService {
         request: Request<v1::OpenInboxRequest>,
     ) -> Result<Response<Self::OpenInboxStream>, Status> {
         let token: Result<Token, _> = request.into_inner().token[..].try_into();
-        let token = token.map_err(|_| {
-            status_of(&Refusal::new(Reason::InvalidArgument, "the token must have 16 random bytes"))
-        })?;
+        let token = token.map_err(|_| status_of(&Refusal::invalid("the token must have 16 random bytes")))?;
         let opened = self.inboxes.open(token).map_err(|r| status_of(&r))?;
         let address = Address { node: self.gateway.me().node, inbox: opened.id }.to_string();
         let draining = self.gateway.draining();
@@ -94,8 +93,9 @@ impl Requests for RequestsService {
     }
 }
 
-/// What is left of a stream: its address, if it is yet to be told, and the inbox.
-type State = (Option<String>, Opened, CancellationToken);
+/// The state of an inbox stream: the address (until it has been sent), the inbox, and the signal that the node is
+/// draining.
+type State = (Option<String>, InboxReceiver, CancellationToken);
 
 async fn next(
     (address, mut opened, draining): State,

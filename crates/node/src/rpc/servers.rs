@@ -1,6 +1,7 @@
-//! The gRPC servers of a node: for peers and for clients. They listen from the beginning and serve when they can.
+//! The gRPC servers of a node, one for peers and one for clients. They listen from startup, and serve once the node
+//! belongs to a cluster.
 
-use crate::auth::{Access, AuthLayer, Passwords};
+use crate::auth::{AccessControl, AuthLayer, Passwords};
 use crate::config::Config;
 use crate::data::gateway::Gateway;
 use crate::data::inboxes::Inboxes;
@@ -42,16 +43,16 @@ use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
 
-/// How often the health service is brought up to date.
+/// How often the status of the health service is updated.
 const HEALTH_EVERY: Duration = Duration::from_millis(500);
 
 /// A request to the health or reflection service holds only the name of a service, symbol or file.
 const NAME_REQUEST_BYTES_MAX: usize = 1 << 10;
 
-/// Raft's service, once there is a registry.
+/// The Raft service, which is set once the registry of groups exists.
 pub(crate) type DeferredRaft = DeferredService<RaftServer<RaftService>>;
 
-/// The public services, once the node belongs to a cluster.
+/// The public services, which are set once the node belongs to a cluster.
 #[derive(Clone)]
 pub(crate) struct ClientServices {
     backup: DeferredService<BackupServer<Guarded<AnyBackup>>>,
@@ -84,7 +85,7 @@ impl ClientServices {
         }
     }
 
-    /// Starts to serve: the node belongs to a cluster.
+    /// Creates the services. Called when the node belongs to a cluster.
     pub(crate) fn serve(&self, parts: ClientParts, config: &Config) {
         let ClientParts { gateway, inboxes, drain, passwords, proxy } = parts;
         let max = CLIENT_BYTES_MAX;
@@ -98,7 +99,7 @@ impl ClientServices {
         self.requests.set(RequestsServer::new(requests).max_decoding_message_size(max));
         let backup = Guarded::<AnyBackup>::new(Arc::new(BackupService::new(gateway.clone())));
         self.backup.set(BackupServer::new(backup).max_decoding_message_size(max));
-        let admin = AdminService::new(gateway.clone(), config.operation_timeout, config.auto_create_topics);
+        let admin = AdminService::new(gateway.clone(), config.auto_create_topics);
         let admin = Guarded::<dyn Admin>::new(Arc::new(admin));
         self.admin.set(AdminServer::new(admin).max_decoding_message_size(max));
         let quotas = Guarded::<dyn Quotas>::new(Arc::new(QuotasService::new(gateway.clone())));
@@ -112,7 +113,7 @@ impl ClientServices {
     }
 }
 
-/// What the services for clients use.
+/// The components that the public services use.
 pub(crate) struct ClientParts {
     pub(crate) gateway: Gateway,
     pub(crate) inboxes: Inboxes,
@@ -121,20 +122,20 @@ pub(crate) struct ClientParts {
     pub(crate) proxy: Arc<Proxy>,
 }
 
-/// Serves other nodes until stopped. This includes client calls that another node passes on.
+/// Serves other nodes until stopped. This includes client calls that another node proxies.
 pub(crate) async fn serve_peers(
     port: Port,
     peers: PeersService,
     raft: DeferredRaft,
     clients: ClientServices,
-    access: Option<Access>,
+    access: Option<AccessControl>,
     stop: CancellationToken,
 ) {
     let peers = PeersServer::new(peers)
         .max_decoding_message_size(PEER_BYTES_MAX)
         .max_encoding_message_size(PEER_BYTES_MAX);
     let router = server(&ServerOptions::peer())
-        .layer(AuthLayer::of_peers(access))
+        .layer(AuthLayer::for_peers(access))
         .add_service(peers)
         .add_service(raft)
         .add_service(clients.publisher)
@@ -161,7 +162,7 @@ pub(crate) async fn serve_peers(
 pub(crate) async fn serve_clients(
     port: Port,
     services: ClientServices,
-    access: Option<Access>,
+    access: Option<AccessControl>,
     stop: CancellationToken,
 ) {
     let (reporter, health) = health_reporter();
@@ -194,11 +195,11 @@ async fn report_health(
     stop: CancellationToken,
 ) {
     while !stop.is_cancelled() {
-        let ready = source.get().is_some_and(|status| status.unready().is_none());
+        let ready = source.get().is_some_and(|status| status.unready_reason().is_none());
         let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
         reporter.set_service_status("", status).await;
         match source.get() {
-            Some(status) => sleep_until(status.pulse().next(HEALTH_EVERY)).await,
+            Some(status) => sleep_until(status.schedule().next(HEALTH_EVERY)).await,
             None => sleep(HEALTH_EVERY).await,
         }
     }

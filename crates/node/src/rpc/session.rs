@@ -1,33 +1,34 @@
-//! A client's session as clients know it: with the group that it belongs to.
+//! Converts session IDs to and from the form that clients see, which includes the ID of the session's group.
 //!
-//! Every group counts its sessions from 1. A namespace that is deleted and created again is another group, in which the former
-//! one's ids are somebody else's: a publisher that goes on under its number would use up the other's.
+//! Every group numbers its sessions from 1. A namespace that is deleted and recreated has new groups, which reuse the
+//! same numbers. Without the group ID, a publisher from before the deletion would use up the sequence numbers of
+//! another client's session.
 
 use quorate_types::{GroupId, Reason, Refusal, SessionId};
 
-/// Bits below are the session's: a thousand a second would fill them in 34 years. Those above are the group's.
+/// Number of low bits that hold the session number; the high bits hold the group ID. At a thousand new sessions per
+/// second, they last 34 years.
 const SESSION_BITS: u32 = 40;
 const SESSION_MASK: u64 = (1 << SESSION_BITS) - 1;
 
-/// What a client is told. Never 0.
+/// The session ID that a client receives. Never 0.
 pub(crate) fn for_client(group: GroupId, session: SessionId) -> u64 {
     group.get() << SESSION_BITS | session.get() & SESSION_MASK
 }
 
-/// The group that a client's session is with, as the client says it. Whether there is such a group is not known.
+/// The group ID in a client's session ID. The group may not exist.
 pub(crate) fn group_of(given: u64) -> GroupId {
     GroupId::new(given >> SESSION_BITS)
 }
 
-/// What it said; [`SessionId::NONE`] for 0.
+/// Converts a client's session ID to the group's own ID. 0 becomes [`SessionId::NONE`].
 ///
 /// # Errors
-/// `SESSION_NOT_FOUND` when the session is not of this group.
-pub(crate) fn of_client(group: GroupId, given: u64) -> Result<SessionId, Refusal> {
+/// `SESSION_NOT_FOUND` if the session belongs to another group.
+pub(crate) fn from_client(group: GroupId, given: u64) -> Result<SessionId, Refusal> {
     let session = SessionId::new(given & SESSION_MASK);
     if given != 0 && given != for_client(group, session) {
-        let text =
-            format!("session {given} ended with the namespace that it was opened in: open another one");
+        let text = format!("session {given} belongs to a namespace that was deleted: open a new session");
         return Err(Refusal::new(Reason::SessionNotFound, text));
     }
     Ok(session)
@@ -38,13 +39,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_is_known_in_its_own_group_only() {
+    fn session_is_valid_only_in_its_own_group() {
         let (here, there) = (GroupId::new(7), GroupId::new(8));
         let given = for_client(here, SessionId::new(3));
         assert_eq!(group_of(given), here);
-        assert_eq!(of_client(here, given), Ok(SessionId::new(3)));
-        assert_eq!(of_client(there, given).map_err(|r| r.reason), Err(Reason::SessionNotFound));
-        assert_eq!(of_client(here, 3).map_err(|r| r.reason), Err(Reason::SessionNotFound));
-        assert_eq!(of_client(here, 0), Ok(SessionId::NONE));
+        assert_eq!(from_client(here, given), Ok(SessionId::new(3)));
+        assert_eq!(from_client(there, given).map_err(|r| r.reason), Err(Reason::SessionNotFound));
+        assert_eq!(from_client(here, 3).map_err(|r| r.reason), Err(Reason::SessionNotFound));
+        assert_eq!(from_client(here, 0), Ok(SessionId::NONE));
     }
 }

@@ -1,5 +1,5 @@
-//! A disk that costs nothing but the copying of bytes: what is measured is the code above it. The simulated disk keeps
-//! every byte twice, and what is not synced a third time.
+//! An in-memory disk whose only cost is copying bytes, so that benchmarks measure the code above it. `SimDisk` is not
+//! suitable, because it stores every byte twice and unsynced bytes three times.
 
 use bytes::Bytes;
 use quorate_storage::{Disk, DiskFile, DiskFuture};
@@ -8,7 +8,7 @@ use std::future::ready;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Files in memory, by path. Clones are the same disk.
+/// In-memory files, by path. Clones share the same files.
 #[derive(Clone, Default)]
 pub(crate) struct MemoryDisk {
     files: Arc<Mutex<BTreeMap<String, Arc<MemoryFile>>>>,
@@ -27,7 +27,7 @@ fn done<T: Send + 'static>(result: io::Result<T>) -> DiskFuture<T> {
     Box::pin(ready(result))
 }
 
-fn at(offset: u64) -> usize {
+fn to_index(offset: u64) -> usize {
     usize::try_from(offset).unwrap_or(usize::MAX)
 }
 
@@ -90,19 +90,19 @@ impl DiskFile for MemoryFile {
 
     fn read_at(&self, offset: u64, len: usize) -> DiskFuture<Bytes> {
         let bytes = lock(&self.bytes);
-        let from = at(offset).min(bytes.len());
+        let from = to_index(offset).min(bytes.len());
         let to = from.saturating_add(len).min(bytes.len());
         done(Ok(Bytes::copy_from_slice(bytes.get(from..to).unwrap_or_default())))
     }
 
     fn write_at(&self, offset: u64, bytes: Bytes) -> DiskFuture<()> {
         let mut file = lock(&self.bytes);
-        let (from, to) = (at(offset), at(offset) + bytes.len());
+        let (from, to) = (to_index(offset), to_index(offset) + bytes.len());
         if file.len() < to {
             file.resize(to, 0);
         }
-        if let Some(place) = file.get_mut(from..to) {
-            place.copy_from_slice(&bytes);
+        if let Some(target) = file.get_mut(from..to) {
+            target.copy_from_slice(&bytes);
         }
         done(Ok(()))
     }
@@ -116,7 +116,7 @@ impl DiskFile for MemoryFile {
     }
 
     fn truncate(&self, len: u64) -> DiskFuture<()> {
-        lock(&self.bytes).resize(at(len), 0);
+        lock(&self.bytes).resize(to_index(len), 0);
         done(Ok(()))
     }
 }

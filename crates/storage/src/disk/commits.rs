@@ -1,8 +1,10 @@
-//! How the thread that commits writes: whole blocks, and small commits past the page cache.
+//! The implementation of a *commit*: an append to a file followed by a sync. Commits write whole device blocks, and
+//! small commits bypass the page cache.
 //!
-//! A page that is written, marked, found again by the sync and written back costs the kernel as much work as the rest of a small
-//! commit, and a part of a page that is not in memory is read from the disk first. A direct write is one request of as few blocks as
-//! the device allows. Large commits do go through the page cache, from which a consumer that is far behind reads them.
+//! For a small commit, dirtying a page and writing it back costs the kernel as much as the rest of the commit. A
+//! partial write to an uncached page also has to read the page first. A direct write avoids both: it is one request
+//! with as few blocks as the device allows. Large commits use the page cache, from which lagging consumers can then
+//! read them.
 
 use super::os::read_up_to;
 use super::{COMMIT_PAGE_BYTES, sync_error};
@@ -12,46 +14,46 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// Larger commits go through the page cache. From about here on it costs no more, and several requests are on their way at once.
+/// Larger commits use the page cache. From about this size it is no slower, and it keeps several requests in flight.
 const SMALL_BYTES_MAX: usize = 32 << 10;
-/// Parts of one system call: Linux takes no more (`UIO_MAXIOV`), and macOS as many.
+/// Maximum number of buffers in one system call, on Linux (`UIO_MAXIOV`) and macOS.
 const IOV_MAX: usize = 1_024;
 
 /// See [`COMMIT_PAGE_BYTES`].
 pub(super) const PAGE: usize = 4096;
 const ZEROS: [u8; PAGE] = [0; PAGE];
 
-/// The state of the one thread that commits.
+/// The state of the commit thread.
 #[derive(Default)]
-pub(super) struct Commits {
-    memory: Memory,
+pub(super) struct Committer {
+    memory: AlignedBuffer,
     target: Option<Target>,
 }
 
-/// The file of the newest commit.
+/// The file that the last commit wrote to.
 struct Target {
     file: Arc<File>,
-    direct: Option<Direct>,
-    /// Where the newest commit ended: what lies before that in its page is at the beginning of the memory.
+    direct: Option<DirectFile>,
+    /// The end offset of the last commit. The buffer begins with the bytes of its last page up to this offset.
     end: Option<u64>,
 }
 
-/// A file once more, open for direct writes.
-struct Direct {
+/// A second handle to the file, opened for direct writes.
+struct DirectFile {
     file: File,
-    /// Offsets, lengths and addresses in memory are multiples of this.
+    /// The required alignment of offsets, lengths and memory addresses.
     block: usize,
 }
 
-/// Room for a small commit behind the page in which it begins, at an address as direct writes want it.
+/// A buffer that is aligned for direct writes. It holds a small commit and the preceding bytes of its first page.
 #[derive(Default)]
-struct Memory {
+struct AlignedBuffer {
     /// Empty until the first commit.
     bytes: Vec<u8>,
     start: usize,
 }
 
-impl Memory {
+impl AlignedBuffer {
     fn get(&mut self) -> &mut [u8] {
         if self.bytes.is_empty() {
             self.bytes = vec![0; SMALL_BYTES_MAX + 3 * PAGE];
@@ -61,15 +63,18 @@ impl Memory {
     }
 }
 
-impl Commits {
-    /// Writes the parts one behind the other at `offset` of a file, and syncs: see [`super::DiskFile::commit_at`].
+impl Committer {
+    /// Writes `parts` consecutively at `offset` and syncs. See [`super::DiskFile::commit_at`].
     pub(super) fn commit(&mut self, file: &Arc<File>, offset: u64, parts: &[Bytes]) -> io::Result<()> {
-        // After an error there is none, and everything is found out anew.
+        // The target is put back only on success, so nothing cached is used after an error.
         let known = self.target.take().filter(|target| Arc::ptr_eq(&target.file, file));
-        let mut target =
-            known.unwrap_or_else(|| Target { file: Arc::clone(file), direct: Direct::open(file), end: None });
+        let mut target = known.unwrap_or_else(|| Target {
+            file: Arc::clone(file),
+            direct: DirectFile::open(file),
+            end: None,
+        });
         let memory = self.memory.get();
-        // Less than a page.
+        // The number of bytes before `offset` in its page.
         let head = usize::try_from(offset % COMMIT_PAGE_BYTES).unwrap_or_default();
         let page = offset - head as u64;
         if target.end != Some(offset) {
@@ -80,7 +85,7 @@ impl Commits {
         let len = parts.iter().map(Bytes::len).sum::<usize>();
         let end = head + len;
         if len <= SMALL_BYTES_MAX {
-            gather(parts, memory.get_mut(head..).unwrap_or_default());
+            copy_parts(parts, memory.get_mut(head..).unwrap_or_default());
             memory.get_mut(end..end.next_multiple_of(PAGE)).unwrap_or_default().fill(0);
             write_small(&mut target.direct, file, page, head..end, memory)?;
             memory.copy_within(end / PAGE * PAGE..end, 0);
@@ -89,9 +94,9 @@ impl Commits {
             let mut slices = vec![IoSlice::new(memory.get(..head).unwrap_or_default())];
             slices.extend(parts.iter().map(|part| IoSlice::new(part)));
             slices.push(IoSlice::new(pad));
-            write_gathered(file, page, &mut slices)?;
+            write_all_vectored(file, page, &mut slices)?;
             file.sync_data().map_err(sync_error)?;
-            keep_end(parts, memory.get_mut(..end % PAGE).unwrap_or_default());
+            copy_tail(parts, memory.get_mut(..end % PAGE).unwrap_or_default());
         }
         target.end = Some(offset + len as u64);
         self.target = Some(target);
@@ -99,17 +104,17 @@ impl Commits {
     }
 }
 
-impl Direct {
-    /// By the descriptor, as the file may have been renamed. `None` where the file system does not say what it wants of direct writes,
-    /// or wants more than a page. Those that say it (ext4, XFS, F2FS) keep reads through the page cache in order with them; Linux before
-    /// 6.1 never does.
+impl DirectFile {
+    /// Reopens `file` for direct writes through its descriptor, because the file may have been renamed. Returns `None`
+    /// if the file system reports no alignment for direct writes, or one above a page. File systems that report it
+    /// (ext4, XFS, F2FS) keep cached reads coherent with direct writes. Linux before 6.1 never reports it.
     #[cfg(target_os = "linux")]
     fn open(file: &File) -> Option<Self> {
         use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
         use std::os::fd::AsRawFd;
         let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
         let direct = open(format!("/proc/self/fd/{}", file.as_raw_fd()), flags, Mode::empty()).ok()?;
-        // Zeros where it says nothing.
+        // The alignment fields are zero if the file system does not report them.
         let stat = statx(&direct, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
         let block = usize::try_from(stat.stx_dio_offset_align.max(stat.stx_dio_mem_align)).ok()?;
         (block > 0 && PAGE.is_multiple_of(block)).then(|| Self { file: File::from(direct), block })
@@ -121,22 +126,22 @@ impl Direct {
     }
 }
 
-/// Writes the blocks around the `new` bytes of `memory`, which begins with the file's `page`, and syncs.
+/// Writes the blocks that contain the range `new` of `memory`, and syncs. `memory` begins at the file offset `page`.
 fn write_small(
-    direct: &mut Option<Direct>,
+    direct: &mut Option<DirectFile>,
     file: &File,
     page: u64,
     new: std::ops::Range<usize>,
     memory: &[u8],
 ) -> io::Result<()> {
-    if let Some(Direct { file, block }) = direct {
+    if let Some(DirectFile { file, block }) = direct {
         let from = new.start / *block * *block;
         let blocks = memory.get(from..new.end.next_multiple_of(*block)).unwrap_or_default();
         match file.write_all_at(blocks, page + from as u64) {
             Ok(()) => return file.sync_data().map_err(sync_error),
-            // The file system takes none of these after all.
+            // The file system rejects the direct write. Fall back to the page cache.
             Err(error) if error.kind() == ErrorKind::InvalidInput => {}
-            // The device may have written a part, as in a sync.
+            // The device may have written some of the blocks, so treat this as a failed sync.
             Err(error) => return Err(sync_error(error)),
         }
     }
@@ -145,31 +150,33 @@ fn write_small(
     file.sync_data().map_err(sync_error)
 }
 
-/// Copies the parts to the beginning of `memory`, one behind the other.
-fn gather(parts: &[Bytes], memory: &mut [u8]) {
+/// Copies `parts` consecutively to the beginning of `memory`.
+fn copy_parts(parts: &[Bytes], memory: &mut [u8]) {
     let mut at = 0;
     for part in parts {
-        if let Some(place) = memory.get_mut(at..at + part.len()) {
-            place.copy_from_slice(part);
+        if let Some(destination) = memory.get_mut(at..at + part.len()) {
+            destination.copy_from_slice(part);
         }
         at += part.len();
     }
 }
 
-/// Copies the last bytes of the parts, as many as `end` takes.
-fn keep_end(parts: &[Bytes], end: &mut [u8]) {
-    let mut left = end.len();
+/// Fills `end` with the last bytes of `parts`.
+fn copy_tail(parts: &[Bytes], end: &mut [u8]) {
+    let mut remaining = end.len();
     for part in parts.iter().rev() {
-        let len = part.len().min(left);
-        if let (Some(place), Some(last)) = (end.get_mut(left - len..left), part.get(part.len() - len..)) {
-            place.copy_from_slice(last);
+        let len = part.len().min(remaining);
+        if let (Some(destination), Some(last)) =
+            (end.get_mut(remaining - len..remaining), part.get(part.len() - len..))
+        {
+            destination.copy_from_slice(last);
         }
-        left -= len;
+        remaining -= len;
     }
 }
 
-/// Writes the slices one behind the other.
-fn write_gathered(file: &File, mut offset: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+/// Writes all `slices` consecutively at `offset`.
+fn write_all_vectored(file: &File, mut offset: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
         let some = slices.get(..slices.len().min(IOV_MAX)).unwrap_or_default();
@@ -191,25 +198,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_direct_writes_are_refused_small_commits_go_through_the_cache() {
+    fn small_commits_fall_back_to_page_cache() {
         let dir = tempfile::tempdir().unwrap();
         let open =
             File::options().read(true).write(true).create(true).truncate(true).open(dir.path().join("f"));
         let file = Arc::new(open.unwrap());
-        let mut commits = Commits::default();
+        let mut committer = Committer::default();
         let mut expected = Vec::new();
         for n in 1..6 {
-            // No file system takes single bytes, where it has direct writes at all.
-            if let Some(direct) = commits.target.as_mut().and_then(|target| target.direct.as_mut()) {
+            // No file system accepts direct writes with an alignment of one byte.
+            if let Some(direct) = committer.target.as_mut().and_then(|target| target.direct.as_mut()) {
                 direct.block = 1;
             }
             let part = Bytes::from(vec![n; 1_500]);
-            commits.commit(&file, expected.len() as u64, std::slice::from_ref(&part)).unwrap();
+            committer.commit(&file, expected.len() as u64, std::slice::from_ref(&part)).unwrap();
             expected.extend(part);
             let mut read = vec![0; expected.len()];
             file.read_exact_at(&mut read, 0).unwrap();
             assert_eq!(read, expected);
         }
-        assert!(commits.target.unwrap().direct.is_none());
+        assert!(committer.target.unwrap().direct.is_none());
     }
 }

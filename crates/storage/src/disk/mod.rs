@@ -1,12 +1,12 @@
-//! The seam to the file system. Everything that must survive goes through it, so that a test can lose, tear and
-//! refuse exactly what a real disk may.
+//! The interface to the file system. The log, the snapshots and the small files use only these traits, so that tests
+//! can simulate lost writes, torn writes and I/O errors.
 
 mod commits;
-mod lane;
 mod os;
 mod rng;
 mod sim;
 mod sim_files;
+mod thread_pool;
 pub(crate) mod unreadable;
 
 pub use os::{DiskOpenError, OsDisk};
@@ -18,77 +18,77 @@ use futures::future::BoxFuture;
 use std::io;
 use std::sync::Arc;
 
-/// A commit may write whole pages of so many bytes: see [`DiskFile::commit_at`].
+/// The page size in bytes to which a commit may pad its write. See [`DiskFile::commit_at`].
 pub(crate) const COMMIT_PAGE_BYTES: u64 = commits::PAGE as u64;
 
-/// What every call of the seam returns. It borrows nothing, so a caller may drop it: the operation may then
-/// still happen.
+/// The result of a disk operation. The future borrows nothing and may be dropped, but the operation may still take
+/// effect.
 pub type DiskFuture<T> = BoxFuture<'static, io::Result<T>>;
 
 /// One data directory. Paths are relative to it and use `/`.
 ///
-/// Nothing is durable until it is synced: a file's bytes by [`DiskFile::sync`] (or by a commit), its name by
-/// [`Disk::sync_dir`] of the directory that holds it.
+/// A change is durable only after a sync. [`DiskFile::sync`] or a commit makes a file's content durable, and
+/// [`Disk::sync_dir`] on its directory makes its name durable.
 pub trait Disk: Send + Sync + 'static {
-    /// Names of the files and directories in `dir`, sorted. `""` is the data directory.
+    /// Returns the sorted names of the files and directories in `dir`. `""` is the data directory itself.
     fn list(&self, dir: &str) -> DiskFuture<Vec<String>>;
 
-    /// Opens a file for reading and writing; creates it when `create` is set and it is not there.
+    /// Opens a file for reading and writing. If `create` is set, a missing file is created.
     ///
     /// # Errors
-    /// `NotFound` when it is not there and `create` is not set.
+    /// `NotFound` if the file does not exist and `create` is not set.
     fn open(&self, path: &str, create: bool) -> DiskFuture<Arc<dyn DiskFile>>;
 
-    /// Creates a directory and its parents. No error when it is there.
+    /// Creates a directory and its parents. Succeeds if the directory already exists.
     fn create_dir(&self, path: &str) -> DiskFuture<()>;
 
     /// Unlinks a file.
     fn remove(&self, path: &str) -> DiskFuture<()>;
 
-    /// Renames a file or a directory, replacing a file of the new name.
+    /// Renames a file or a directory. An existing file with the new name is replaced.
     fn rename(&self, from: &str, to: &str) -> DiskFuture<()>;
 
     /// Makes the names in a directory durable.
     fn sync_dir(&self, dir: &str) -> DiskFuture<()>;
 
-    /// Bytes that may still be written.
+    /// Returns the free space in bytes.
     fn free_bytes(&self) -> DiskFuture<u64>;
 
-    /// Random bits that no client can guess. A simulated disk draws them from its seed.
+    /// Returns a random number that clients cannot guess. A simulated disk derives it from its seed.
     fn random(&self) -> u64;
 }
 
 /// An open file. Every handle of a file sees the same bytes.
 pub trait DiskFile: Send + Sync + 'static {
-    /// Length in bytes.
+    /// Returns the length of the file in bytes.
     fn size(&self) -> DiskFuture<u64>;
 
-    /// Up to `len` bytes from `offset`; fewer only where the file ends.
+    /// Reads `len` bytes at `offset`, or fewer if the file ends earlier.
     fn read_at(&self, offset: u64, len: usize) -> DiskFuture<Bytes>;
 
     /// Writes all of `bytes` at `offset`, extending the file when needed.
     fn write_at(&self, offset: u64, bytes: Bytes) -> DiskFuture<()>;
 
-    /// Writes `parts`, one behind the other, at `offset`, and syncs: one operation, so that a group commit crosses threads
-    /// once, and parts, so that what is large already lies in memory somewhere is not copied to lie beside the rest.
-    /// When the future ends nobody holds the parts any more.
+    /// Writes `parts` consecutively at `offset` and syncs. This is one operation so that a group commit switches
+    /// threads only once. It takes several parts so that large buffers need not be copied. All references to the parts
+    /// are dropped before the future completes.
     ///
-    /// Commits are for files that grow at their end: behind the parts there may be zeros afterwards up to the end of their last page of
-    /// 4,096 bytes, and the file be as much longer. Nothing else may be written into that page while commits go on.
+    /// Use commits only to append. A commit may write zeros after the parts up to the end of their last 4,096-byte
+    /// page, which can extend the file. No other write may touch that page while commits continue.
     fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()>;
 
-    /// `fdatasync`.
+    /// Makes the content of the file durable (`fdatasync`).
     ///
     /// # Errors
-    /// Never `StorageFull`, which says of a write that it did not happen: a sync that finds no room (on a thin volume, NFS,
-    /// btrfs) has lost what was written before. The same goes for the sync of a commit.
+    /// The error kind is never `StorageFull`, because that kind means that a write did not happen. A sync that runs out
+    /// of space (on a thin volume, NFS or btrfs) has lost earlier writes. The same applies to the sync of a commit.
     fn sync(&self) -> DiskFuture<()>;
 
-    /// Cuts or extends (with zeros) the file to `len` bytes.
+    /// Shortens the file to `len` bytes, or extends it with zeros.
     fn truncate(&self, len: u64) -> DiskFuture<()>;
 }
 
-/// What a sync says that failed with `error`: see [`DiskFile::sync`].
+/// Converts the error of a failed sync so that its kind is not `StorageFull`. See [`DiskFile::sync`].
 fn sync_error(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::StorageFull { io::Error::other(error) } else { error }
 }

@@ -1,7 +1,7 @@
-//! The production disk: a directory of the operating system.
+//! The production implementation of [`Disk`]: a directory in the operating system's file system.
 
-use super::commits::Commits;
-use super::lane::Lane;
+use super::commits::Committer;
+use super::thread_pool::ThreadPool;
 use super::{Disk, DiskFile, DiskFuture, sync_error};
 use bytes::Bytes;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -12,15 +12,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use thiserror::Error;
 
-/// Held exclusively while a process uses the directory.
+/// The file that a process locks exclusively while it uses the directory.
 const LOCK: &str = "LOCK";
-/// Reads, background writes and directory work. Two, so that a long zero-fill does not hold up a read.
+/// Number of threads for reads, background writes and directory operations. With two, a long write of zeros does not
+/// delay a read.
 const GENERAL_THREADS: usize = 2;
 
-/// Why a data directory could not be taken.
+/// The failure to open and lock a data directory.
 #[derive(Debug, Error)]
 pub enum DiskOpenError {
-    /// Another process holds the directory.
+    /// Another process has locked the directory.
     #[error(
         "data directory {path} is in use by another process (its LOCK file is held): stop that process or choose another directory"
     )]
@@ -28,19 +29,19 @@ pub enum DiskOpenError {
         /// The directory.
         path: PathBuf,
     },
-    /// The operating system refused.
+    /// A file system call failed.
     #[error("cannot use data directory {path}: {source}")]
     Io {
         /// The directory.
         path: PathBuf,
-        /// The system's reason.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
 
-/// A data directory, locked for this process, with threads of its own for the blocking calls.
+/// A data directory that is locked by this process. Blocking calls run on dedicated threads.
 ///
-/// Durable writes have a thread to themselves: a group commit never waits behind a read.
+/// Commits have their own thread, so a group commit never waits for a read.
 #[derive(Clone)]
 pub struct OsDisk {
     inner: Arc<Inner>,
@@ -48,20 +49,18 @@ pub struct OsDisk {
 
 struct Inner {
     root: PathBuf,
-    committing: Lane,
-    /// What the thread of that lane needs.
-    commits: Arc<Mutex<Commits>>,
-    general: Lane,
-    /// Closing it gives the lock back. Last, so that the lanes have been closed by then.
-    _lock: File,
+    commit_thread: ThreadPool,
+    /// The state of the commit thread.
+    committer: Arc<Mutex<Committer>>,
+    general: ThreadPool,
 }
 
 impl OsDisk {
-    /// Takes the directory, creating it when it is not there. The lock is held until the last clone and the last
-    /// open file are gone.
+    /// Locks the directory, creating it if necessary. The lock is held until all clones and all open files are dropped
+    /// and all calls have finished.
     ///
     /// # Errors
-    /// [`DiskOpenError::Locked`] when another process has it.
+    /// [`DiskOpenError::Locked`] if another process holds the lock.
     pub fn open(root: impl AsRef<Path>) -> Result<Self, DiskOpenError> {
         let root = root.as_ref().to_path_buf();
         let failed = |source| DiskOpenError::Io { path: root.clone(), source };
@@ -78,13 +77,14 @@ impl OsDisk {
             Err(TryLockError::WouldBlock) => return Err(DiskOpenError::Locked { path: root }),
             Err(TryLockError::Error(source)) => return Err(failed(source)),
         }
-        let committing = Lane::start("quorate-commit", 1).map_err(failed)?;
-        let general = Lane::start("quorate-disk", GENERAL_THREADS).map_err(failed)?;
-        let commits = Arc::default();
-        Ok(Self { inner: Arc::new(Inner { root, committing, commits, general, _lock: lock }) })
+        let lock = Arc::new(lock);
+        let commit_thread = ThreadPool::start("quorate-commit", 1, Arc::clone(&lock)).map_err(failed)?;
+        let general = ThreadPool::start("quorate-disk", GENERAL_THREADS, lock).map_err(failed)?;
+        let committer = Arc::default();
+        Ok(Self { inner: Arc::new(Inner { root, commit_thread, committer, general }) })
     }
 
-    /// The directory.
+    /// Returns the path of the data directory.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.inner.root
@@ -105,7 +105,7 @@ impl Disk for OsDisk {
         self.general(dir, |path| {
             let mut names = Vec::new();
             for entry in fs::read_dir(path)? {
-                // Every name of ours is UTF-8; a foreign one is none of our business.
+                // Quorate creates only UTF-8 names, so other names can be ignored.
                 if let Ok(name) = entry?.file_name().into_string() {
                     names.push(name);
                 }
@@ -142,14 +142,14 @@ impl Disk for OsDisk {
 
     fn free_bytes(&self) -> DiskFuture<u64> {
         self.general("", |path| {
-            let at = rustix::fs::statvfs(path)?;
-            // What an unprivileged process may use, not what the root user has in reserve.
-            Ok(at.f_bavail.saturating_mul(at.f_frsize))
+            let stats = rustix::fs::statvfs(path)?;
+            // `f_bavail` excludes the blocks that are reserved for root.
+            Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
         })
     }
 
     fn random(&self) -> u64 {
-        // A hasher's keys come from the operating system.
+        // `RandomState` is seeded by the operating system.
         RandomState::new().hash_one(&self.inner.root)
     }
 }
@@ -182,10 +182,10 @@ impl DiskFile for OsFile {
 
     fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
         let file = Arc::clone(&self.file);
-        let commits = Arc::clone(&self.inner.commits);
-        self.inner.committing.call(move || {
-            let mut commits = commits.lock().unwrap_or_else(PoisonError::into_inner);
-            commits.commit(&file, offset, &parts)
+        let committer = Arc::clone(&self.inner.committer);
+        self.inner.commit_thread.call(move || {
+            let mut committer = committer.lock().unwrap_or_else(PoisonError::into_inner);
+            committer.commit(&file, offset, &parts)
         })
     }
 
@@ -200,7 +200,7 @@ impl DiskFile for OsFile {
     }
 }
 
-/// Fills `bytes` from `offset`, and says how many there were before the end of the file.
+/// Fills `bytes` from `offset` and returns the number of bytes read, which is smaller only at the end of the file.
 pub(super) fn read_up_to(file: &File, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
@@ -212,4 +212,23 @@ pub(super) fn read_up_to(file: &File, offset: u64, bytes: &mut [u8]) -> io::Resu
         }
     }
     Ok(filled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+
+    #[tokio::test]
+    async fn directory_stays_locked_until_the_last_call_has_finished() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = OsDisk::open(directory.path()).unwrap();
+        let (finish, wait) = mpsc::channel::<()>();
+        let call = disk.general("", move |_| wait.recv().map_err(io::Error::other));
+        drop(disk);
+        assert!(matches!(OsDisk::open(directory.path()), Err(DiskOpenError::Locked { .. })));
+        finish.send(()).unwrap();
+        call.await.unwrap();
+        OsDisk::open(directory.path()).unwrap();
+    }
 }

@@ -1,4 +1,7 @@
-//! A tiny seeded generator for the simulated twins: the same seed gives the same faults on every machine.
+//! A small seeded random number generator for the simulated disk and store. A seed produces the same faults on every
+//! platform.
+
+use std::time::Duration;
 
 /// SplitMix64 (Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
@@ -17,12 +20,18 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`; 0 when `bound` is 0.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
 
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
+    }
+
+    /// Returns a duration less than `max`. If `max` is zero, returns zero and draws no number.
+    pub(crate) fn duration_below(&mut self, max: Duration) -> Duration {
+        let max = u64::try_from(max.as_micros()).unwrap_or(u64::MAX);
+        if max == 0 { Duration::ZERO } else { Duration::from_micros(self.below(max)) }
     }
 }

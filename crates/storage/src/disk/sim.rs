@@ -1,4 +1,4 @@
-//! The simulated disk: one in memory that forgets what was not synced.
+//! The simulated disk: an in-memory file system that loses unsynced data in a crash and can inject faults.
 
 use super::rng::Rng;
 use super::sim_files::Files;
@@ -9,11 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A machine's disk as a test holds it. A node gets a [`SimDisk::mount`]; after a [`SimDisk::crash`] every
-/// earlier mount and open file is dead, so that no destructor and no task that is still running can save
-/// anything.
+/// A test's handle to a simulated disk. A node uses the disk through [`SimDisk::mount`]. [`SimDisk::crash`] invalidates
+/// all earlier mounts and open files, so that destructors and tasks that are still running cannot save anything.
 ///
-/// The same seed and the same calls give the same bytes.
+/// The disk is deterministic: the same seed and the same calls produce the same bytes.
 #[derive(Clone)]
 pub struct SimDisk {
     shared: Arc<Shared>,
@@ -28,23 +27,24 @@ struct Shared {
 struct State {
     files: Files,
     rng: Rng,
-    /// Apart from the generator of faults, so that a change of the log leaves a seed's faults as they are.
+    /// Generates segment salts. It is separate from `rng` so that changes to the log do not change the faults of a
+    /// seed.
     salts: Rng,
-    /// Counts power cuts: a mount of an earlier one is dead.
-    life: u64,
+    /// Incremented by each crash or kill. Mounts from an earlier epoch are invalid.
+    epoch: u64,
     capacity_bytes: u64,
     latency_max: Duration,
-    /// Syncs that still succeed before one fails.
+    /// Number of syncs that succeed before one fails.
     syncs_left: Option<u64>,
-    /// What a sync fails with.
+    /// The error kind of a failed sync.
     sync_failure: io::ErrorKind,
-    /// Operations that still happen before the power goes.
+    /// Number of operations that succeed before the power is cut.
     operations_left: Option<u64>,
     syncs: u64,
 }
 
-fn dead() -> io::Error {
-    io::Error::other("the simulated machine has lost its power")
+fn power_lost() -> io::Error {
+    io::Error::other("the simulated machine has lost power")
 }
 
 fn full() -> io::Error {
@@ -52,14 +52,14 @@ fn full() -> io::Error {
 }
 
 impl SimDisk {
-    /// An empty disk of 1 TiB without faults or latency.
+    /// Creates an empty disk of 1 TiB without faults or latency.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let state = State {
             files: Files::default(),
             rng: Rng::new(seed),
             salts: Rng::new(!seed),
-            life: 0,
+            epoch: 0,
             capacity_bytes: 1 << 40,
             latency_max: Duration::ZERO,
             syncs_left: None,
@@ -75,98 +75,96 @@ impl SimDisk {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The disk as the next life of the node sees it.
+    /// Returns the [`Disk`] for a node process. It is valid until the next crash or kill.
     #[must_use]
     pub fn mount(&self) -> Arc<dyn Disk> {
-        Arc::new(Mount { shared: Arc::clone(&self.shared), life: self.lock().life })
+        Arc::new(Mount { disk: self.clone(), epoch: self.lock().epoch })
     }
 
-    /// Cuts the power: what was not synced is lost, kept or torn, drawn from the seed; every mount is dead.
+    /// Simulates a power cut and invalidates all mounts. Each unsynced change is lost, kept or torn, depending on the
+    /// seed.
     pub fn crash(&self) {
-        let mut state = self.lock();
-        let State { files, rng, .. } = &mut *state;
+        self.kill();
+        let State { files, rng, .. } = &mut *self.lock();
         files.cut_power(rng);
-        state.life += 1;
-        state.syncs_left = None;
-        state.operations_left = None;
     }
 
-    /// Kills the process that uses the disk: its mounts are dead, what it wrote stays as it is, synced or not.
+    /// Simulates the death of the process and invalidates all mounts. Unsynced data stays in the simulated page cache.
     pub fn kill(&self) {
         let mut state = self.lock();
-        state.life += 1;
+        state.epoch += 1;
         state.syncs_left = None;
         state.operations_left = None;
     }
 
-    /// Replaces the disk by an empty one; every mount is dead.
+    /// Replaces the disk with an empty one and invalidates all mounts.
     pub fn wipe(&self) {
         self.kill();
         self.lock().files = Files::default();
     }
 
-    /// Files with their length, and where the last write of bytes other than zero began, by path.
+    /// Returns the path, the length and the offset of the last non-zero write of each file, sorted by path.
     #[must_use]
     pub fn files(&self) -> Vec<(String, u64, u64)> {
         self.lock().files.extents()
     }
 
-    /// Cuts a file to `len` bytes for good, synced or not.
+    /// Durably truncates a file to `len` bytes.
     ///
     /// # Errors
-    /// `NotFound` when there is no such file.
-    pub fn cut_file(&self, path: &str, len: usize) -> io::Result<()> {
-        self.lock().files.cut(path, len)
+    /// `NotFound` if the file does not exist.
+    pub fn truncate_file(&self, path: &str, len: usize) -> io::Result<()> {
+        self.lock().files.truncate_durably(path, len)
     }
 
-    /// Lets `operations` more calls happen and then cuts the power in the middle of things: all later calls of
-    /// this life fail. The cut is completed by [`SimDisk::crash`].
+    /// Cuts the power after `operations` more calls: all later calls fail. Call [`SimDisk::crash`] afterwards to
+    /// discard the unsynced data.
     pub fn cut_power_after(&self, operations: u64) {
         self.lock().operations_left = Some(operations);
     }
 
-    /// Whether the limit of [`SimDisk::cut_power_after`] has been reached.
+    /// Returns true if the limit of [`SimDisk::cut_power_after`] has been reached.
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.lock().operations_left == Some(0)
     }
 
-    /// Lets `syncs` more syncs succeed and fails the one after them. Later ones do not make durable what that one failed to:
-    /// so does Linux. They succeed, but for the first of each other handle that was open then: it fails too.
+    /// Lets `syncs` more syncs succeed and fails the next one. As on Linux, later syncs do not write the data that the
+    /// failed sync lost. They succeed, except that the first sync on each other handle that was open at the time also
+    /// fails.
     pub fn fail_sync_after(&self, syncs: u64) {
         self.lock().syncs_left = Some(syncs);
     }
 
-    /// Chooses the reason that failing syncs give, from now on: a full pool under a thin volume says `StorageFull`.
+    /// Sets the error kind of failed syncs. For example, a thin volume with a full pool reports `StorageFull`.
     pub fn fail_syncs_with(&self, kind: io::ErrorKind) {
         self.lock().sync_failure = kind;
     }
 
-    /// Changes the size of the disk. Writes that would pass it fail with `StorageFull`, after a part of them
-    /// was written.
+    /// Sets the size of the disk. A write that does not fit is written in part and then fails with `StorageFull`.
     pub fn set_capacity(&self, bytes: u64) {
         self.lock().capacity_bytes = bytes;
     }
 
-    /// Makes every call take a drawn time of at most `max`.
+    /// Gives every call a random latency of at most `max`.
     pub fn set_latency(&self, max: Duration) {
         self.lock().latency_max = max;
     }
 
-    /// While stalled, calls neither happen nor return.
+    /// Stalls or resumes the disk. While it is stalled, calls neither take effect nor return.
     pub fn stall(&self, stalled: bool) {
         self.shared.stalled.send_replace(stalled);
     }
 
-    /// While stalled, durable writes neither happen nor return; everything else goes on.
+    /// Like [`SimDisk::stall`], but affects only commits.
     pub fn stall_commits(&self, stalled: bool) {
         self.shared.commits_stalled.send_replace(stalled);
     }
 
-    /// Flips one bit of a file for good.
+    /// Durably flips one bit of a file.
     ///
     /// # Errors
-    /// `NotFound` when there is no such file.
+    /// `NotFound` if the file does not exist.
     pub fn flip_bit(&self, path: &str, offset: usize, bit: u8) -> io::Result<()> {
         self.lock().files.flip(path, offset, bit)
     }
@@ -174,18 +172,18 @@ impl SimDisk {
     /// Makes a sector of a file unreadable until it is written again.
     ///
     /// # Errors
-    /// `NotFound` when there is no such file.
+    /// `NotFound` if the file does not exist.
     pub fn lose_sector(&self, path: &str, offset: u64) -> io::Result<()> {
         self.lock().files.lose_sector(path, offset)
     }
 
-    /// Bytes in all files.
+    /// Returns the total size of all files in bytes.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.lock().files.used()
     }
 
-    /// Syncs of files that happened.
+    /// Returns the number of successful file syncs.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.lock().syncs
@@ -193,10 +191,14 @@ impl SimDisk {
 }
 
 impl State {
-    /// Counts one operation and refuses it when the power is gone.
-    fn step(&mut self, life: u64) -> io::Result<()> {
-        if life != self.life || self.operations_left == Some(0) {
-            return Err(dead());
+    fn draw_latency(&mut self) -> Duration {
+        self.rng.duration_below(self.latency_max)
+    }
+
+    /// Counts one operation. Fails if the mount is invalid or the power has been cut.
+    fn count_operation(&mut self, epoch: u64) -> io::Result<()> {
+        if epoch != self.epoch || self.operations_left == Some(0) {
+            return Err(power_lost());
         }
         if let Some(left) = &mut self.operations_left {
             *left -= 1;
@@ -217,7 +219,7 @@ impl State {
         self.files.write(inode, offset, bytes)
     }
 
-    fn sync(&mut self, inode: u64, told: &Mutex<u64>) -> io::Result<()> {
+    fn sync(&mut self, inode: u64, reported: &Mutex<u64>) -> io::Result<()> {
         match &mut self.syncs_left {
             Some(0) => {
                 self.syncs_left = None;
@@ -226,7 +228,7 @@ impl State {
             Some(left) => *left -= 1,
             None => {}
         }
-        if !self.files.sync(inode, &mut told.lock().unwrap_or_else(PoisonError::into_inner))? {
+        if !self.files.sync(inode, &mut reported.lock().unwrap_or_else(PoisonError::into_inner))? {
             let failure = io::Error::new(self.sync_failure, "the simulated disk failed a write");
             return Err(sync_error(failure));
         }
@@ -237,8 +239,8 @@ impl State {
 
 #[derive(Clone)]
 struct Mount {
-    shared: Arc<Shared>,
-    life: u64,
+    disk: SimDisk,
+    epoch: u64,
 }
 
 impl Mount {
@@ -247,24 +249,20 @@ impl Mount {
         T: Send + 'static,
         F: FnOnce(&mut State) -> io::Result<T> + Send + 'static,
     {
-        let (shared, life) = (Arc::clone(&self.shared), self.life);
+        let Self { disk, epoch } = self.clone();
         Box::pin(async move {
-            let mut stalled = shared.stalled.subscribe();
+            let mut stalled = disk.shared.stalled.subscribe();
             // The sender lives in `shared`, so the wait cannot fail.
             let _ = stalled.wait_for(|stalled| !stalled).await;
-            let latency = {
-                let mut state = shared.state.lock().unwrap_or_else(PoisonError::into_inner);
-                let max = u64::try_from(state.latency_max.as_micros()).unwrap_or(u64::MAX);
-                if max == 0 { Duration::ZERO } else { Duration::from_micros(state.rng.below(max)) }
-            };
+            let latency = disk.lock().draw_latency();
             if latency.is_zero() {
-                // A real disk never answers within the caller's own turn.
+                // A real disk never completes an operation without the caller yielding.
                 tokio::task::yield_now().await;
             } else {
                 tokio::time::sleep(latency).await;
             }
-            let mut state = shared.state.lock().unwrap_or_else(PoisonError::into_inner);
-            state.step(life)?;
+            let mut state = disk.lock();
+            state.count_operation(epoch)?;
             call(&mut state)
         })
     }
@@ -280,8 +278,8 @@ impl Disk for Mount {
         let (path, mount) = (path.to_owned(), self.clone());
         self.call(move |state| {
             let inode = state.files.open(&path, create)?;
-            let told = Arc::new(Mutex::new(state.files.told(inode)?));
-            Ok(Arc::new(SimFile { mount, inode, told }) as Arc<dyn DiskFile>)
+            let reported = Arc::new(Mutex::new(state.files.sample_failures(inode)?));
+            Ok(Arc::new(SimFile { mount, inode, reported }) as Arc<dyn DiskFile>)
         })
     }
 
@@ -316,15 +314,15 @@ impl Disk for Mount {
     }
 
     fn random(&self) -> u64 {
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).salts.next()
+        self.disk.lock().salts.next()
     }
 }
 
 struct SimFile {
     mount: Mount,
     inode: u64,
-    /// The failed writes of the file that this handle has reported.
-    told: Arc<Mutex<u64>>,
+    /// The number of write failures of the file that this handle has already reported.
+    reported: Arc<Mutex<u64>>,
 }
 
 impl DiskFile for SimFile {
@@ -350,27 +348,27 @@ impl DiskFile for SimFile {
     }
 
     fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
-        let (inode, mount, told) = (self.inode, self.mount.clone(), Arc::clone(&self.told));
+        let (inode, mount, reported) = (self.inode, self.mount.clone(), Arc::clone(&self.reported));
         let mut bytes = parts.concat();
         drop(parts);
-        // As the production disk may.
+        // Pad to a whole page, as the production disk may do.
         let end = offset + bytes.len() as u64;
         let zeros = end.next_multiple_of(COMMIT_PAGE_BYTES) - end;
         bytes.resize(bytes.len() + usize::try_from(zeros).unwrap_or_default(), 0);
         let write = self.mount.call(move |state| state.write(inode, offset, &bytes));
-        // Two operations, so that the power can go between them.
+        // The write and the sync are separate operations, so that the power can be cut between them.
         Box::pin(async move {
-            let mut stalled = mount.shared.commits_stalled.subscribe();
+            let mut stalled = mount.disk.shared.commits_stalled.subscribe();
             // The sender lives in `shared`, so the wait cannot fail.
             let _ = stalled.wait_for(|stalled| !stalled).await;
             write.await?;
-            mount.call(move |state| state.sync(inode, &told)).await
+            mount.call(move |state| state.sync(inode, &reported)).await
         })
     }
 
     fn sync(&self) -> DiskFuture<()> {
-        let (inode, told) = (self.inode, Arc::clone(&self.told));
-        self.mount.call(move |state| state.sync(inode, &told))
+        let (inode, reported) = (self.inode, Arc::clone(&self.reported));
+        self.mount.call(move |state| state.sync(inode, &reported))
     }
 
     fn truncate(&self, len: u64) -> DiskFuture<()> {

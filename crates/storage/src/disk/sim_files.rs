@@ -1,20 +1,20 @@
-//! What the simulated disk remembers: for every file and name, what is there and what would be there after a
-//! power cut.
+//! The file system behind the simulated disk. For each file and name it tracks both the current state, which a process
+//! sees, and the durable state, which survives a power cut.
 
 use super::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// The unit that a disk writes whole or not at all.
+/// The unit that a disk writes atomically, in bytes.
 const SECTOR: usize = 512;
-/// The unit that the system reads.
+/// The unit that the kernel reads, in bytes.
 const PAGE: usize = 4096;
 
 fn unreadable() -> io::Error {
     io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error())
 }
 
-/// One change of a file's bytes that no sync has covered.
+/// An unsynced change to the content of a file.
 #[derive(Clone, Debug)]
 enum Change {
     Write { offset: usize, bytes: Vec<u8> },
@@ -29,15 +29,15 @@ impl Change {
                 if to.len() < end {
                     to.resize(end, 0);
                 }
-                if let Some(place) = to.get_mut(*offset..end) {
-                    place.copy_from_slice(bytes);
+                if let Some(destination) = to.get_mut(*offset..end) {
+                    destination.copy_from_slice(bytes);
                 }
             }
             Self::Truncate(len) => to.resize(*len, 0),
         }
     }
 
-    /// The same change, of which the power cut let only some sectors through.
+    /// Applies a random subset of the sectors of a write, as a power cut may.
     fn apply_torn(&self, to: &mut Vec<u8>, rng: &mut Rng) {
         let Self::Write { offset, bytes } = self else {
             return self.apply(to);
@@ -55,7 +55,7 @@ struct Inode {
     durable: Vec<u8>,
     current: Vec<u8>,
     pending: Vec<Change>,
-    /// Where the last write of something other than zeros began.
+    /// The offset of the last write that was not all zeros.
     last_write: usize,
     failures: Failures,
     /// Pages with a sector that cannot be read.
@@ -63,8 +63,9 @@ struct Inode {
 }
 
 impl Inode {
-    /// A page that is written whole gets another sector. Writing a part of it would need the rest.
-    fn replace_pages(&mut self, from: usize, to: usize) -> io::Result<()> {
+    /// Makes unreadable pages readable again if a write covers them completely, as a device does by remapping the
+    /// sector. A partial write of such a page fails, because it would have to read the rest.
+    fn remap_pages(&mut self, from: usize, to: usize) -> io::Result<()> {
         let to = if to >= self.current.len() { to.next_multiple_of(PAGE) } else { to };
         let touched: Vec<usize> = self.lost_pages.range(from / PAGE..to.div_ceil(PAGE)).copied().collect();
         for page in touched {
@@ -77,31 +78,32 @@ impl Inode {
     }
 }
 
-/// What the kernel remembers of writes that failed: each open file is told of them once, by its next sync, and one
-/// that was opened later only when nobody has been told yet. So does Linux (`errseq_t`, Documentation/core-api/errseq.rst).
+/// The write failures of a file, modelled on Linux (`errseq_t`, Documentation/core-api/errseq.rst). Each open handle
+/// reports a failure once, at its next sync. A handle that is opened later reports it only if no other handle has done
+/// so.
 #[derive(Debug, Default)]
 struct Failures {
     count: u64,
-    untold: bool,
+    unreported: bool,
 }
 
 impl Failures {
     fn add(&mut self) {
-        self.count += u64::from(!self.untold);
-        self.untold = true;
+        self.count += u64::from(!self.unreported);
+        self.unreported = true;
     }
 
-    /// What an open file begins with.
+    /// Returns the initial count of reported failures for a new handle.
     fn sample(&self) -> u64 {
-        self.count - u64::from(self.untold)
+        self.count - u64::from(self.unreported)
     }
 
-    /// Whether there is something to tell.
-    fn tell(&mut self, told: &mut u64) -> bool {
-        let news = *told != self.count;
-        self.untold &= !news;
-        *told = self.count;
-        news
+    /// Returns true if the handle has a failure to report, and marks the failure as reported.
+    fn report(&mut self, reported: &mut u64) -> bool {
+        let has_new_failure = *reported != self.count;
+        self.unreported &= !has_new_failure;
+        *reported = self.count;
+        has_new_failure
     }
 }
 
@@ -110,12 +112,11 @@ impl Failures {
 pub(super) struct Files {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
-    /// Path to inode, as a process sees it.
+    /// The inode of each path, as a process sees it.
     names: BTreeMap<String, u64>,
-    /// Path to inode, as a power cut would leave it at worst.
+    /// The inode of each path if a power cut loses all unsynced name changes.
     durable_names: BTreeMap<String, u64>,
-    /// Changes of names that no sync of their directory has covered. Each is one step: a rename never leaves
-    /// both names or none.
+    /// Name changes whose directory has not been synced. Each is atomic: a rename never leaves both names or neither.
     unsynced: Vec<Vec<(String, Option<u64>)>>,
     dirs: BTreeSet<String>,
 }
@@ -128,7 +129,7 @@ fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
-fn set(names: &mut BTreeMap<String, u64>, step: &[(String, Option<u64>)]) {
+fn apply_name_change(names: &mut BTreeMap<String, u64>, step: &[(String, Option<u64>)]) {
     for (path, inode) in step {
         match inode {
             Some(inode) => names.insert(path.clone(), *inode),
@@ -157,7 +158,7 @@ impl Files {
         }
         self.next_inode += 1;
         self.inodes.insert(self.next_inode, Inode::default());
-        self.rename_all(vec![(path.to_owned(), Some(self.next_inode))]);
+        self.change_names(vec![(path.to_owned(), Some(self.next_inode))]);
         Ok(self.next_inode)
     }
 
@@ -173,26 +174,26 @@ impl Files {
         if !self.names.contains_key(path) {
             return Err(missing(path));
         }
-        self.rename_all(vec![(path.to_owned(), None)]);
+        self.change_names(vec![(path.to_owned(), None)]);
         Ok(())
     }
 
-    fn rename_all(&mut self, step: Vec<(String, Option<u64>)>) {
-        set(&mut self.names, &step);
+    fn change_names(&mut self, step: Vec<(String, Option<u64>)>) {
+        apply_name_change(&mut self.names, &step);
         self.unsynced.push(step);
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         if let Some(inode) = self.names.get(from).copied() {
-            self.rename_all(vec![(from.to_owned(), None), (to.to_owned(), Some(inode))]);
+            self.change_names(vec![(from.to_owned(), None), (to.to_owned(), Some(inode))]);
             return Ok(());
         }
         if !self.dirs.contains(from) {
             return Err(missing(from));
         }
-        // A directory moves at once and for good: no property under test depends on tearing that.
+        // A directory rename is atomic and immediately durable. No tested property depends on it being interrupted.
         for step in std::mem::take(&mut self.unsynced) {
-            set(&mut self.durable_names, &step);
+            apply_name_change(&mut self.durable_names, &step);
         }
         let inside = format!("{from}/");
         let moved = |path: &String| {
@@ -216,28 +217,28 @@ impl Files {
     pub(super) fn sync_dir(&mut self, dir: &str) {
         for step in std::mem::take(&mut self.unsynced) {
             if step.iter().any(|(path, _)| parent(path) == dir) {
-                set(&mut self.durable_names, &step);
+                apply_name_change(&mut self.durable_names, &step);
             } else {
                 self.unsynced.push(step);
             }
         }
-        self.forget_unnamed();
+        self.drop_unlinked();
     }
 
     fn inode(&mut self, inode: u64) -> io::Result<&mut Inode> {
-        self.inodes.get_mut(&inode).ok_or_else(|| io::Error::other("the file is gone"))
+        self.inodes.get_mut(&inode).ok_or_else(|| io::Error::other("the file no longer exists"))
     }
 
     pub(super) fn bytes(&self, inode: u64) -> io::Result<&[u8]> {
         self.inodes
             .get(&inode)
             .map(|inode| inode.current.as_slice())
-            .ok_or_else(|| io::Error::other("the file is gone"))
+            .ok_or_else(|| io::Error::other("the file no longer exists"))
     }
 
     pub(super) fn write(&mut self, inode: u64, offset: usize, bytes: &[u8]) -> io::Result<()> {
         let inode = self.inode(inode)?;
-        inode.replace_pages(offset, offset + bytes.len())?;
+        inode.remap_pages(offset, offset + bytes.len())?;
         let change = Change::Write { offset, bytes: bytes.to_vec() };
         if bytes.iter().any(|byte| *byte != 0) {
             inode.last_write = offset;
@@ -254,21 +255,22 @@ impl Files {
         Ok(())
     }
 
-    /// The failures of a file that an open one begins with.
-    pub(super) fn told(&mut self, inode: u64) -> io::Result<u64> {
+    /// Returns the initial count of reported failures for a new handle of the file.
+    pub(super) fn sample_failures(&mut self, inode: u64) -> io::Result<u64> {
         Ok(self.inode(inode)?.failures.sample())
     }
 
-    /// Writes what is pending. False when there is an earlier failure that the open file has not been `told` of.
-    pub(super) fn sync(&mut self, inode: u64, told: &mut u64) -> io::Result<bool> {
+    /// Makes the pending changes durable. Returns false if the file has a write failure that this handle has not
+    /// reported yet.
+    pub(super) fn sync(&mut self, inode: u64, reported: &mut u64) -> io::Result<bool> {
         let inode = self.inode(inode)?;
         for change in std::mem::take(&mut inode.pending) {
             change.apply(&mut inode.durable);
         }
-        Ok(!inode.failures.tell(told))
+        Ok(!inode.failures.report(reported))
     }
 
-    /// A write that fails: the bytes stay visible and will never be written, as Linux does it ("fsync gate").
+    /// Simulates a failed writeback. As on Linux ("fsyncgate"), the pending bytes stay readable but are never written.
     pub(super) fn fail_write(&mut self, inode: u64) -> io::Result<()> {
         let inode = self.inode(inode)?;
         inode.pending.clear();
@@ -276,7 +278,7 @@ impl Files {
         Ok(())
     }
 
-    /// Flips one bit, in what is visible and in what is durable.
+    /// Flips one bit in both the current and the durable content.
     pub(super) fn flip(&mut self, path: &str, offset: usize, bit: u8) -> io::Result<()> {
         let inode = *self.names.get(path).ok_or_else(|| missing(path))?;
         let inode = self.inode(inode)?;
@@ -295,7 +297,7 @@ impl Files {
         Ok(())
     }
 
-    /// Refuses to read what has an unreadable sector in it.
+    /// Fails with `EIO` if the range contains an unreadable sector.
     pub(super) fn check_sectors(&mut self, inode: u64, offset: u64, len: usize) -> io::Result<()> {
         let inode = self.inode(inode)?;
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -304,8 +306,8 @@ impl Files {
         if lost { Err(unreadable()) } else { Ok(()) }
     }
 
-    /// Cuts a file short, in what is visible and in what is durable.
-    pub(super) fn cut(&mut self, path: &str, len: usize) -> io::Result<()> {
+    /// Truncates both the current and the durable content of a file.
+    pub(super) fn truncate_durably(&mut self, path: &str, len: usize) -> io::Result<()> {
         let inode = *self.names.get(path).ok_or_else(|| missing(path))?;
         let inode = self.inode(inode)?;
         inode.current.truncate(len);
@@ -314,7 +316,7 @@ impl Files {
         Ok(())
     }
 
-    /// Path, length and beginning of the last write of every file.
+    /// Returns the path, the length and the offset of the last non-zero write of each file.
     pub(super) fn extents(&self) -> Vec<(String, u64, u64)> {
         let extent = |(path, inode): (&String, &u64)| {
             let inode = self.inodes.get(inode)?;
@@ -331,9 +333,9 @@ impl Files {
             .sum()
     }
 
-    /// A power cut: every unsynced change is lost, kept or torn, each by its own draw.
+    /// Simulates a power cut: each unsynced change is independently lost, kept or torn.
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
-        self.settle_names(rng);
+        self.resolve_unsynced_names(rng);
         for inode in self.inodes.values_mut() {
             for change in std::mem::take(&mut inode.pending) {
                 match rng.below(4) {
@@ -345,21 +347,22 @@ impl Files {
             inode.current.clone_from(&inode.durable);
             inode.failures = Failures::default();
         }
-        self.forget_unnamed();
+        self.drop_unlinked();
     }
 
-    /// Each change of names that was not synced happened or not.
-    fn settle_names(&mut self, rng: &mut Rng) {
+    /// Randomly keeps or discards each unsynced name change.
+    fn resolve_unsynced_names(&mut self, rng: &mut Rng) {
         for step in std::mem::take(&mut self.unsynced) {
             if rng.one_in(2) {
-                set(&mut self.durable_names, &step);
+                apply_name_change(&mut self.durable_names, &step);
             }
         }
         self.names.clone_from(&self.durable_names);
     }
 
-    fn forget_unnamed(&mut self) {
-        // An unlinked file that someone still reads lives on, as POSIX wants; a bound keeps memory small.
+    fn drop_unlinked(&mut self) {
+        // POSIX keeps an unlinked file readable while it is open. Open handles are not tracked, so up to 64 such files
+        // are kept.
         let steps = self.unsynced.iter().flatten().filter_map(|(_, inode)| *inode);
         let named: BTreeSet<u64> =
             self.names.values().chain(self.durable_names.values()).copied().chain(steps).collect();

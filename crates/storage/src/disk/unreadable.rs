@@ -1,18 +1,19 @@
-//! Bytes that the device can no longer read. They are damaged like bytes that have changed, and their checksum says so.
+//! Reads that tolerate unreadable sectors. The affected pages are returned as zeros, so a checksum detects them like
+//! any other damage.
 
 use super::DiskFile;
 use bytes::{Bytes, BytesMut};
-use quorate_types::probe;
+use quorate_types::simulation;
 use rustix::io::Errno;
 use std::io;
 
-/// What is read at a time around an unreadable sector: the system reads whole pages.
+/// The size of each read around an unreadable sector. The kernel reads whole pages.
 pub(crate) const PAGE: usize = 4096;
 
-/// Reads as [`DiskFile::read_at`], but with zeros in the place of pages that the device reports as unreadable (`EIO`).
+/// Like [`DiskFile::read_at`], but returns zeros for pages that the device reports as unreadable (`EIO`).
 ///
 /// # Errors
-/// All others of the disk.
+/// Any disk error other than `EIO`.
 pub(crate) async fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Result<Bytes> {
     if let Some(bytes) = try_read(file, offset, len).await? {
         return Ok(bytes);
@@ -26,7 +27,7 @@ pub(crate) async fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Re
         let step = rest_of_page.min(len - found.len());
         match try_read(file, at, step).await? {
             Some(bytes) if bytes.len() == step => found.extend_from_slice(&bytes),
-            // The file was cut short in the meantime.
+            // The file was truncated concurrently.
             Some(bytes) => {
                 found.extend_from_slice(&bytes);
                 break;
@@ -37,10 +38,10 @@ pub(crate) async fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Re
     Ok(found.freeze())
 }
 
-/// Reads as [`DiskFile::read_at`]. Returns `None` if the device reports any of the bytes as unreadable.
+/// Like [`DiskFile::read_at`], but returns `None` if the device reports any of the bytes as unreadable (`EIO`).
 ///
 /// # Errors
-/// All other errors of the disk.
+/// Any disk error other than `EIO`.
 pub(crate) async fn try_read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Result<Option<Bytes>> {
     match file.read_at(offset, len).await {
         Err(error) if is_unreadable(&error) => Ok(None),
@@ -49,7 +50,8 @@ pub(crate) async fn try_read(file: &dyn DiskFile, offset: u64, len: usize) -> io
 }
 
 fn is_unreadable(error: &io::Error) -> bool {
-    Errno::from_io_error(error) == Some(Errno::IO) && !probe::planted("an unreadable sector stops the node")
+    Errno::from_io_error(error) == Some(Errno::IO)
+        && !simulation::bug_enabled("an unreadable sector stops the node")
 }
 
 #[cfg(test)]
@@ -68,7 +70,7 @@ mod tests {
         assert_eq!(found.len(), 3 * PAGE - 90);
         let missing = found.iter().enumerate().filter(|(_, byte)| **byte == 0).map(|(at, _)| at + 100);
         assert!(missing.eq(PAGE..2 * PAGE));
-        // The device puts another sector in its place when it is written.
+        // The device remaps a bad sector when it is overwritten.
         file.write_at(PAGE as u64, vec![8; PAGE].into()).await.unwrap();
         assert!(file.read_at(0, 3 * PAGE).await.is_ok());
     }

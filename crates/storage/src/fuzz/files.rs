@@ -1,15 +1,15 @@
-//! What is in files: segments of the log with their indices, snapshots, small files that are replaced whole, and the rows of a
-//! group in the store.
+//! Fuzz targets for whole files: log segments, segment indexes, snapshots and checksummed files. Also covers the rows
+//! of a group in the row store.
 
-use super::records::{header, mark};
+use super::records::{header, metadata};
 use super::{block_on, seal};
 use crate::disk::{Disk, SimDisk};
 use crate::error::io;
 use crate::file::{read_checked, replace_checked};
-use crate::ledger::Ledger;
+use crate::group_rows::GroupRows;
 use crate::log::index;
 use crate::log::record::{Header, Kind, SegmentStart, put};
-use crate::log::scan::{Scan, Scanned};
+use crate::log::scan::{Scan, ScannedRecord};
 use crate::log::segment::{SegmentId, index_path};
 use crate::options::StorageOptions;
 use crate::snapshot::{self, Row, StoredSnapshot};
@@ -22,14 +22,14 @@ use std::time::Duration;
 
 const GROUP: GroupId = GroupId::new(1);
 
-/// What a file is, whatever was there.
+/// Replaces the content of a file.
 async fn write_file(disk: &dyn Disk, path: &str, bytes: Vec<u8>) {
     let file = disk.open(path, true).await.unwrap();
     file.truncate(0).await.unwrap();
     file.write_at(0, bytes.into()).await.map_err(io("writing", path)).unwrap();
 }
 
-/// Records as the log writes them, whose numbers fit together as long as nothing strange is drawn.
+/// Generates a segment. Most records have consistent write numbers and indexes, but one in eight has arbitrary ones.
 fn segment_of(source: &mut Source<'_>, segment: SegmentId) -> Vec<u8> {
     let number = segment.number;
     let mut parts = Parts::default();
@@ -48,10 +48,10 @@ fn segment_of(source: &mut Source<'_>, segment: SegmentId) -> Vec<u8> {
     };
     put(&mut parts, segment, 0, &first, &start);
     for _ in 0..source.below(6) {
-        let strange = source.one_in(8);
-        let body = if source.flip() { mark(source).encode() } else { source.bytes(40) };
+        let arbitrary = source.one_in(8);
+        let body = if source.flip() { metadata(source).encode() } else { source.bytes(40) };
         let mut header = header(source, &body);
-        if !strange {
+        if !arbitrary {
             write += u32::from(source.flip());
             (header.write, header.last_of_write) = (write, true);
             header.id = LogId { term: 1, index };
@@ -62,12 +62,12 @@ fn segment_of(source: &mut Source<'_>, segment: SegmentId) -> Vec<u8> {
     parts.concat().to_vec()
 }
 
-/// A log of whatever is in its files is opened, or it is said why not; and what it holds can be read.
+/// Opening arbitrary segment files either succeeds or returns an error. Reading an opened log does not panic.
 #[test]
 fn fuzz_log() {
     let options = StorageOptions {
         segment_bytes: 16 << 10,
-        window_bytes: 8 << 10,
+        cache_bytes: 8 << 10,
         write_bytes_max: 4 << 10,
         zero_ahead_bytes: 8 << 10,
         spare_segments: 1,
@@ -88,8 +88,8 @@ fn fuzz_log() {
         }
         let store = SimStore::new(1);
         let opened = Storage::open(disk.mount(), store.mount(), options.clone()).await;
-        seen.valid();
-        seen.damaged(opened.is_ok());
+        seen.count_valid();
+        seen.count_damaged(opened.is_ok());
         let Ok(storage) = opened else { return };
         for id in storage.groups() {
             let group = storage.group(id);
@@ -110,22 +110,22 @@ fn fuzz_segment_index() {
         mount.create_dir("log").await.unwrap();
         let record = |source: &mut Source<'_>| {
             let body = Bytes::from(source.bytes(20));
-            Scanned { header: header(source, &body), offset: source.number(), body, damaged: false }
+            ScannedRecord { header: header(source, &body), offset: source.number(), body, damaged: false }
         };
-        let records: Vec<Scanned> = (0..source.below(5)).map(|_| record(source)).collect();
+        let records: Vec<ScannedRecord> = (0..source.below(5)).map(|_| record(source)).collect();
         let count = records.len();
         let segment = SegmentId::new(3, source.number());
-        index::write(&*mount, segment, &Scan::of_full(records, source.number(), 9)).await.unwrap();
+        index::write(&*mount, segment, &Scan::of_sealed(records, source.number(), 9)).await.unwrap();
         let mut bytes = read_checked(&*mount, &index_path(3)).await.unwrap().unwrap();
         assert_eq!(index::decode(segment, &bytes).map(|scan| scan.records.len()), Ok(count));
-        seen.valid();
+        seen.count_valid();
         source.damage(&mut bytes);
         for sealed in [false, true] {
             if sealed {
                 seal(&mut bytes);
             }
             let (read, peak) = peak_bytes(|| index::decode(segment, &bytes));
-            seen.damaged(read.is_ok());
+            seen.count_damaged(read.is_ok());
             assert!(peak <= (1 << 10) + 64 * bytes.len(), "{peak} bytes for {}", bytes.len());
         }
     }));
@@ -141,13 +141,13 @@ fn fuzz_checked_file() {
         let file = mount.open("identity", false).await.unwrap();
         let mut bytes = file.read_at(0, 1 << 10).await.unwrap().to_vec();
         assert_eq!(read_checked(&*mount, "identity").await.unwrap(), Some(content));
-        seen.valid();
+        seen.count_valid();
         source.damage(&mut bytes);
         if source.flip() {
             seal(&mut bytes);
         }
         write_file(&*mount, "identity", bytes).await;
-        seen.damaged(read_checked(&*mount, "identity").await.is_ok());
+        seen.count_damaged(read_checked(&*mount, "identity").await.is_ok());
     }));
 }
 
@@ -161,7 +161,7 @@ fn snapshot_of(source: &mut Source<'_>) -> StoredSnapshot {
     }
 }
 
-/// Damages one frame of a snapshot file, and makes its length and its checksum good again.
+/// Damages one frame of a snapshot file, and then fixes its length and checksum.
 fn damage_frame(source: &mut Source<'_>, bytes: &mut Vec<u8>) {
     let mut frames = Vec::new();
     let mut rest = &bytes[..];
@@ -189,7 +189,7 @@ fn fuzz_snapshot_file() {
         let written = snapshot_of(source);
         snapshot::write(&*mount, GROUP, &written).await.unwrap();
         assert_eq!(snapshot::newest(&*mount, GROUP).await.unwrap().as_ref(), Some(&written));
-        seen.valid();
+        seen.count_valid();
         let (path, len, _) = disk.files().into_iter().find(|(path, ..)| path.ends_with(".snap")).unwrap();
         let file = mount.open(&path, false).await.unwrap();
         let mut bytes = file.read_at(0, usize::try_from(len).unwrap()).await.unwrap().to_vec();
@@ -200,7 +200,7 @@ fn fuzz_snapshot_file() {
         }
         write_file(&*mount, &path, bytes).await;
         let read = snapshot::newest(&*mount, GROUP).await.unwrap();
-        seen.damaged(read.is_some());
+        seen.count_damaged(read.is_some());
         if let Some(read) = read {
             snapshot::write(&*mount, GROUP, &read).await.unwrap();
             assert_eq!(snapshot::newest(&*mount, GROUP).await.unwrap(), Some(read));
@@ -208,21 +208,21 @@ fn fuzz_snapshot_file() {
     }));
 }
 
-/// Rows of a group, some of them in parts, one of which is not what was written.
+/// Reads the rows of a group, some with several parts, after one value was damaged.
 #[test]
 fn fuzz_store_rows() {
     run!(|source, seen| block_on(async {
         let store = SimStore::new(1).mount().open().await.unwrap();
-        let mut ledger = Ledger::of(3);
+        let mut group_rows = GroupRows::with_generation(3);
         let mut changes = Vec::new();
         for at in 0..=source.below(4) {
             let size = if source.one_in(4) { 150_000 } else { source.below(20) };
             let value = vec![source.byte(); size];
-            changes.extend(ledger.row(GROUP, &[u8::try_from(at).unwrap(); 3], Some(&value)));
+            changes.extend(group_rows.row_changes(GROUP, &[u8::try_from(at).unwrap(); 3], Some(&value)));
         }
         store.apply(changes.clone()).await.unwrap();
-        assert!(ledger.rows(&*store, GROUP).await.is_ok());
-        seen.valid();
+        assert!(group_rows.read_rows(&*store, GROUP).await.is_ok());
+        seen.count_valid();
         let at = source.below(changes.len());
         let (key, value) = changes.swap_remove(at);
         let mut value = value.unwrap_or_default();
@@ -233,9 +233,9 @@ fn fuzz_store_rows() {
         let other = row_key(GROUP, 3, &[source.byte() % 5; 3], u16::from(source.byte() % 4));
         let moved = if source.one_in(4) { other } else { key };
         if store.apply(vec![(moved, Some(value))]).await.is_err() {
-            // The store itself takes no larger ones.
+            // The damage made the value too large for the store.
             return;
         }
-        seen.damaged(ledger.rows(&*store, GROUP).await.is_ok());
+        seen.count_damaged(group_rows.read_rows(&*store, GROUP).await.is_ok());
     }));
 }

@@ -1,13 +1,13 @@
-//! What is in one record, or in one row: small structures between a version and a checksum.
+//! Fuzz targets for small structures: record headers, store keys, and the contents of envelopes.
 
 use super::seal;
+use crate::departed_groups::{self, DepartedGroup, DepartedGroups};
 use crate::envelope::{Malformed, unseal};
-use crate::ledger::Ledger;
-use crate::left::{self, AllLeft, Left};
-use crate::log::record::{GroupMark, HEADER_LEN, Header, Kind, Place, SegmentStart};
+use crate::group_rows::GroupRows;
+use crate::log::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart};
 use crate::log::segment::SegmentId;
 use crate::store::pages::{self, Page};
-use crate::store::{Key, row_key, split};
+use crate::store::{Key, parse_row_key, row_key};
 use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::{GroupId, LogId};
 
@@ -15,12 +15,12 @@ fn log_id(source: &mut Source<'_>) -> Option<LogId> {
     source.flip().then(|| LogId { term: source.number(), index: source.number().min(u64::MAX - 1) })
 }
 
-pub(super) fn mark(source: &mut Source<'_>) -> GroupMark {
-    GroupMark {
+pub(super) fn metadata(source: &mut Source<'_>) -> GroupMetadata {
+    GroupMetadata {
         purged: log_id(source),
         last: log_id(source),
         vote: source.flip().then(|| source.bytes(30)),
-        installed: source.flip().then(|| Place { segment: source.number(), offset: source.number() }),
+        installed: source.flip().then(|| Location { segment: source.number(), offset: source.number() }),
     }
 }
 
@@ -32,14 +32,14 @@ pub(super) fn header(source: &mut Source<'_>, body: &[u8]) -> Header {
         Kind::Vote,
         Kind::Truncate,
         Kind::Purge,
-        Kind::Carry,
+        Kind::Relocated,
         Kind::Received,
         Kind::Install,
         Kind::Remove,
-        Kind::Resume,
+        Kind::Noop,
     ];
     Header {
-        kind: *source.one(&kinds).unwrap(),
+        kind: *source.choose(&kinds).unwrap(),
         group: GroupId::new(source.number() % 3),
         id: LogId { term: source.number(), index: source.number() },
         block: source.flip(),
@@ -51,12 +51,13 @@ pub(super) fn header(source: &mut Source<'_>, body: &[u8]) -> Header {
 }
 
 #[test]
-fn fuzz_group_mark() {
-    let codec = Codec::<GroupMark, Malformed> { encode: GroupMark::encode, decode: GroupMark::decode };
-    let target = Target::new(&codec).holds(1 << 10, 4).sealed(seal);
+fn fuzz_group_metadata() {
+    let codec =
+        Codec::<GroupMetadata, Malformed> { encode: GroupMetadata::encode, decode: GroupMetadata::decode };
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(seal);
     run!(|source, seen| {
-        let mark = mark(source);
-        target.check(source, seen, &mark);
+        let metadata = metadata(source);
+        target.check(source, seen, &metadata);
     });
 }
 
@@ -64,7 +65,7 @@ fn fuzz_group_mark() {
 fn fuzz_segment_start() {
     let codec =
         Codec::<SegmentStart, Malformed> { encode: SegmentStart::encode, decode: SegmentStart::decode };
-    let target = Target::new(&codec).holds(1 << 10, 4).sealed(seal);
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(seal);
     run!(|source, seen| {
         let previous = source.flip().then(|| (source.number(), source.number()));
         target.check(source, seen, &SegmentStart { previous });
@@ -72,27 +73,31 @@ fn fuzz_segment_start() {
 }
 
 #[test]
-fn fuzz_ledger() {
-    let codec = Codec::<Ledger, Malformed> { encode: Ledger::encode, decode: Ledger::decode };
-    let target = Target::new(&codec).holds(1 << 10, 4).sealed(seal);
+fn fuzz_group_rows() {
+    let codec = Codec::<GroupRows, Malformed> { encode: GroupRows::encode, decode: GroupRows::decode };
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(seal);
     run!(|source, seen| {
-        let mut ledger = Ledger::of(source.number());
-        (ledger.applied, ledger.installed) = (log_id(source), log_id(source));
-        ledger.meta = source.flip().then(|| source.bytes(60));
-        target.check(source, seen, &ledger);
+        let mut group_rows = GroupRows::with_generation(source.number());
+        (group_rows.applied, group_rows.installed) = (log_id(source), log_id(source));
+        group_rows.meta = source.flip().then(|| source.bytes(60));
+        target.check(source, seen, &group_rows);
     });
 }
 
 #[test]
-fn fuzz_left() {
-    let codec = Codec::<AllLeft, Malformed> { encode: left::encode, decode: left::decode };
-    let target = Target::new(&codec).holds(1 << 10, 16).sealed(seal);
+fn fuzz_departed_groups() {
+    let codec = Codec::<DepartedGroups, Malformed> {
+        encode: departed_groups::encode,
+        decode: departed_groups::decode,
+    };
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 16).with_checksum(seal);
     run!(|source, seen| {
         let one = |source: &mut Source<'_>| {
-            let left = Left { vote: source.flip().then(|| source.bytes(30)), last: log_id(source) };
-            (GroupId::new(source.number()), left)
+            let departed =
+                DepartedGroup { vote: source.flip().then(|| source.bytes(30)), last: log_id(source) };
+            (GroupId::new(source.number()), departed)
         };
-        let all: AllLeft = (0..source.below(4)).map(|_| one(source)).collect();
+        let all: DepartedGroups = (0..source.below(4)).map(|_| one(source)).collect();
         target.check(source, seen, &all);
     });
 }
@@ -100,8 +105,8 @@ fn fuzz_left() {
 #[test]
 fn fuzz_store_page() {
     let codec = Codec::<Page, Malformed> { encode: |page| pages::encode(page), decode: pages::decode };
-    // Of a key only that is there which the one before has not.
-    let target = Target::new(&codec).holds(4 << 10, 64).sealed(seal);
+    // Keys are prefix-compressed, so a decoded page can be much larger than its encoding.
+    let target = Target::new(&codec).with_memory_limit(4 << 10, 64).with_checksum(seal);
     run!(|source, seen| {
         let page: Page = (0..source.below(6)).map(|_| (source.bytes(20), source.bytes(30))).collect();
         target.check(source, seen, &page);
@@ -115,9 +120,9 @@ fn fuzz_envelope() {
         bytes.insert(0, 7);
         bytes.extend([0; 4]);
         seal(&mut bytes);
-        seen.valid();
+        seen.count_valid();
         let mut fields = unseal(&bytes, 7).unwrap();
-        // Whatever is asked for, in whatever order.
+        // Read arbitrary field types in an arbitrary order.
         let read = loop {
             let read = match source.byte() % 5 {
                 0 => fields.u8().map(drop),
@@ -130,7 +135,7 @@ fn fuzz_envelope() {
                 break read;
             }
         };
-        seen.damaged(read.is_ok());
+        seen.count_damaged(read.is_ok());
         source.damage(&mut bytes);
         let _ = unseal(&bytes, 7).map(|_| ());
     });
@@ -144,12 +149,12 @@ fn fuzz_record_header() {
         let header = header(source, &body);
         let mut bytes = header.encode(segment, offset).to_vec();
         assert_eq!(Header::decode(segment, offset, &bytes), Some(header));
-        assert!(header.fits(&body));
-        seen.valid();
+        assert!(header.matches_body(&body));
+        seen.count_valid();
         source.damage(&mut bytes);
         let read = Header::decode(segment, offset, &bytes);
         assert!(read.is_none_or(|read| read.encode(segment, offset) == bytes[..HEADER_LEN]));
-        seen.damaged(read.is_some());
+        seen.count_damaged(read.is_some());
     });
 }
 
@@ -159,13 +164,13 @@ fn fuzz_store_key() {
         let (group, generation) = (GroupId::new(source.number()), source.number());
         let (row, part) = (source.bytes(20), u16::from(source.byte()));
         let mut key = row_key(group, generation, &row, part);
-        assert_eq!(split(group, generation, &key), Some((row, part)));
-        seen.valid();
+        assert_eq!(parse_row_key(group, generation, &key), Some((row, part)));
+        seen.count_valid();
         source.damage(&mut key);
-        let read = split(group, generation, &key);
-        seen.damaged(read.is_some());
+        let read = parse_row_key(group, generation, &key);
+        seen.count_damaged(read.is_some());
         if let Some((row, part)) = read {
-            assert_eq!(row_key(group, generation, &row, part), key, "a key has one form");
+            assert_eq!(row_key(group, generation, &row, part), key, "a key has only one encoding");
         }
         let _ = (Key::group_of(&key), Key::index_of(&key));
     });

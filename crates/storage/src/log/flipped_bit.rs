@@ -1,7 +1,7 @@
-//! Correction of a single flipped bit, the most common damage of all.
+//! Correction of a single flipped bit, the most common kind of damage.
 //!
-//! A CRC-32C differs for each bit that can flip, so it tells which one did. Larger damage is mistaken for a single flipped bit only by
-//! chance: once in 2^32 for each bit of the record.
+//! Each bit of a record changes the CRC-32C in a different way, so the checksum identifies the flipped bit. Larger
+//! damage is mistaken for a single flipped bit with a probability of 2^-32 per bit of the record.
 
 use super::record::{HEADER_LEN, Header};
 use super::segment::SegmentId;
@@ -26,19 +26,19 @@ const fn table() -> [u32; 256] {
     table
 }
 
-/// The checksum's difference after one more byte without a difference.
+/// Returns the difference between two checksums after the same byte is appended to both inputs.
 fn after_byte(difference: u32) -> u32 {
     (difference >> 8) ^ TABLE[(difference & 0xFF) as usize]
 }
 
-/// The bytes that had the checksum `crc` before a bit of them flipped. `None` if more than one bit is wrong.
+/// Restores the bytes that had the checksum `crc` before one bit flipped. Returns `None` if more than one bit is wrong.
 pub(crate) fn correct(damaged: &[u8], crc: u32) -> Option<Vec<u8>> {
     let difference = crc32c::crc32c(damaged) ^ crc;
     let mut bytes = damaged.to_vec();
     if difference == 0 {
         return Some(bytes);
     }
-    // What each bit of a byte would change, from the last byte to the first.
+    // How flipping each bit of the current byte changes the checksum. The search goes from the last byte to the first.
     let mut changes: [u32; 8] = array::from_fn(|bit| TABLE[1 << bit]);
     for byte in bytes.iter_mut().rev() {
         if let Some(bit) = changes.iter().position(|change| *change == difference) {
@@ -50,7 +50,7 @@ pub(crate) fn correct(damaged: &[u8], crc: u32) -> Option<Vec<u8>> {
     None
 }
 
-/// The header at `offset` before one of its bits flipped. `None` if more than one bit is wrong.
+/// Restores the header at `offset` after one of its bits flipped. Returns `None` if more than one bit is wrong.
 pub(crate) fn correct_header(segment: SegmentId, offset: u64, damaged: &[u8]) -> Option<Header> {
     let mut header: [u8; HEADER_LEN] = *damaged.first_chunk()?;
     (0..HEADER_LEN * 8).find_map(|at| {
@@ -68,14 +68,14 @@ mod tests {
 
     #[test]
     fn any_single_flipped_bit_is_corrected_and_two_are_not() {
-        let whole: Vec<u8> = (0..200_u8).map(|n| n.wrapping_mul(37)).collect();
-        let crc = crc32c::crc32c(&whole);
-        assert_eq!(correct(&whole, crc), Some(whole.clone()));
-        for at in 0..whole.len() * 8 {
-            let mut damaged = whole.clone();
+        let original: Vec<u8> = (0..200_u8).map(|n| n.wrapping_mul(37)).collect();
+        let crc = crc32c::crc32c(&original);
+        assert_eq!(correct(&original, crc), Some(original.clone()));
+        for at in 0..original.len() * 8 {
+            let mut damaged = original.clone();
             damaged[at / 8] ^= 1 << (at % 8);
-            assert_eq!(correct(&damaged, crc).as_ref(), Some(&whole), "bit {at}");
-            damaged[(at / 8 + 7) % whole.len()] ^= 4;
+            assert_eq!(correct(&damaged, crc).as_ref(), Some(&original), "bit {at}");
+            damaged[(at / 8 + 7) % original.len()] ^= 4;
             assert_eq!(correct(&damaged, crc), None, "bit {at} and another one");
         }
     }
@@ -83,13 +83,13 @@ mod tests {
     #[test]
     fn any_single_flipped_bit_of_a_header_is_corrected() {
         let (segment, offset) = (SegmentId { number: 3, salt: 4 }, 800);
-        let header = Header::resume(7);
-        let whole = header.encode(segment, offset);
+        let header = Header::noop(7);
+        let original = header.encode(segment, offset);
         for at in 0..HEADER_LEN * 8 {
-            let mut damaged = whole;
+            let mut damaged = original;
             damaged[at / 8] ^= 1 << (at % 8);
             let found = correct_header(segment, offset, &damaged).unwrap();
-            assert_eq!(found.encode(segment, offset), whole, "bit {at}");
+            assert_eq!(found.encode(segment, offset), original, "bit {at}");
         }
     }
 }

@@ -1,116 +1,111 @@
-//! What the log holds of one group, in memory: where each entry lies and, for the newest, its bytes.
+//! The in-memory index of one group's log: the location of each entry, and the cached bytes of the newest entries.
+//!
+//! The *purge point* is the last entry that Raft has purged. An entry at or below it is retained only while its block
+//! (its message payloads) is live. Methods that remove entries return them as [`Released`]; their space is freed once
+//! the removal is durable.
 
-use super::record::{GroupMark, Place};
+use super::record::{GroupMetadata, Location};
 use bytes::Bytes;
 use quorate_types::LogId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// One entry. It has bytes, a place, or both.
+/// The index data of one entry. At least one of `bytes` (cached) and `location` (on disk) is set.
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     pub(crate) term: u64,
     pub(crate) len: u32,
     pub(crate) crc: u32,
-    /// Carries payloads that nobody has dropped yet.
+    /// Whether the entry contains a block that has not been dropped.
     pub(crate) block: bool,
-    pub(crate) place: Option<Place>,
+    pub(crate) location: Option<Location>,
     pub(crate) bytes: Option<Bytes>,
-    /// Tells this writing of the entry from any other while it waits in the queue.
-    pub(crate) ticket: u64,
+    /// Identifies this append of the entry while it is queued. The same index can be appended again after a truncation.
+    pub(crate) append_id: u64,
 }
 
 impl Slot {
-    /// Stands for an entry of which only the index is known.
+    /// Returns a placeholder for an entry of which only the index is known.
     pub(crate) fn unknown() -> Self {
-        Self { term: 0, len: 0, crc: 0, block: true, place: None, bytes: None, ticket: 0 }
+        Self { term: 0, len: 0, crc: 0, block: true, location: None, bytes: None, append_id: 0 }
     }
 
-    fn gone(&self) -> Gone {
-        Gone { place: self.place, len: self.len, ticket: self.ticket }
+    fn to_released(&self) -> ReleasedRecord {
+        ReleasedRecord { location: self.location, len: self.len, append_id: self.append_id }
     }
 }
 
-/// A record that is no longer needed once the one that says so is durable. It may still wait to be written.
+/// A record that becomes garbage once the record that releases it is durable. It has no location if it is still queued.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Gone {
-    pub(crate) place: Option<Place>,
+pub(crate) struct ReleasedRecord {
+    pub(crate) location: Option<Location>,
     pub(crate) len: u32,
-    pub(crate) ticket: u64,
+    pub(crate) append_id: u64,
 }
 
-pub(crate) type Released = Vec<Gone>;
+pub(crate) type Released = Vec<ReleasedRecord>;
 
 /// One group's log.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
-    pub(crate) mark: GroupMark,
-    /// What Raft still needs: the entries up to `mark.last`, without a gap.
+pub(crate) struct GroupLog {
+    pub(crate) metadata: GroupMetadata,
+    /// The unpurged entries: consecutive, and ending at `metadata.last`.
     entries: VecDeque<Slot>,
     /// Live blocks at or below the purge point.
     blocks: BTreeMap<u64, Slot>,
-    /// Blocks that came with snapshots that are not installed yet.
+    /// Blocks that were received with a snapshot that is not installed yet.
     received: BTreeMap<u64, Slot>,
 }
 
-impl Group {
-    /// Index of the first entry that Raft may still read.
+impl GroupLog {
+    /// Returns the index of the first unpurged entry.
     pub(crate) fn first(&self) -> u64 {
-        self.mark.last.map_or(0, |last| last.index + 1) - self.entries.len() as u64
+        self.metadata.last.map_or(0, |last| last.index + 1) - self.entries.len() as u64
     }
 
-    /// The index that the next entry must have; any when the log was never written.
+    /// Returns the index that the next entry must have, or `None` if the log is new and accepts any index.
     pub(crate) fn next(&self) -> Option<u64> {
-        self.mark.last.map(|last| last.index + 1)
+        self.metadata.last.map(|last| last.index + 1)
     }
 
     pub(crate) fn push(&mut self, id: LogId, slot: Slot) {
         self.entries.push_back(slot);
-        self.mark.last = Some(id);
+        self.metadata.last = Some(id);
     }
 
-    fn at(&self, index: u64) -> Option<usize> {
+    fn position_of(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.first())?).ok().filter(|at| *at < self.entries.len())
     }
 
-    /// The entry that Raft may read.
+    /// Returns an unpurged entry.
     pub(crate) fn entry(&self, index: u64) -> Option<&Slot> {
-        self.entries.get(self.at(index)?)
+        self.entries.get(self.position_of(index)?)
     }
 
-    /// The entry, also when only its block is still needed.
+    /// Returns an unpurged entry, or a purged entry whose block is live.
     pub(crate) fn slot(&self, index: u64) -> Option<&Slot> {
         self.entry(index).or_else(|| self.blocks.get(&index))
     }
 
-    pub(crate) fn slot_mut(&mut self, index: u64) -> Option<&mut Slot> {
-        match self.at(index) {
-            Some(at) => self.entries.get_mut(at),
-            None => self.blocks.get_mut(&index),
-        }
-    }
-
-    pub(crate) fn received_mut(&mut self, index: u64) -> Option<&mut Slot> {
-        self.received.get_mut(&index)
-    }
-
-    /// The slot of this index, be it the log's or a received one, that `is` the wanted one.
-    pub(crate) fn find(&mut self, index: u64, is: impl Fn(&&mut Slot) -> bool) -> Option<&mut Slot> {
-        let in_log = match self.at(index) {
+    /// Returns the slot at `index` that satisfies `predicate`. Searches the log first and then the received blocks.
+    pub(crate) fn find(&mut self, index: u64, predicate: impl Fn(&Slot) -> bool) -> Option<&mut Slot> {
+        let in_log = match self.position_of(index) {
             Some(at) => self.entries.get_mut(at),
             None => self.blocks.get_mut(&index),
         };
-        in_log.filter(|slot| is(slot)).or_else(|| self.received.get_mut(&index).filter(|slot| is(slot)))
+        in_log
+            .filter(|slot| predicate(slot))
+            .or_else(|| self.received.get_mut(&index).filter(|slot| predicate(slot)))
     }
 
-    /// Id of an entry that Raft may read, or of the purge point.
+    /// Returns the ID at `index` if that is an unpurged entry or the purge point.
     fn id_at(&self, index: u64) -> Option<LogId> {
-        match self.mark.purged {
+        match self.metadata.purged {
             Some(purged) if purged.index == index => Some(purged),
             _ => self.entry(index).map(|slot| LogId { term: slot.term, index }),
         }
     }
 
-    /// Forgets the entries after `last` (all unpurged ones when `None`).
+    /// Removes the entries after `last`, or all unpurged entries if `last` is `None`.
     pub(crate) fn truncate_after(&mut self, last: Option<u64>) -> Released {
         let keep = last.map_or(0, |last| last + 1).saturating_sub(self.first());
         let keep = usize::try_from(keep).unwrap_or(usize::MAX);
@@ -118,15 +113,15 @@ impl Group {
             return Released::new();
         }
         let first = self.first();
-        self.mark.last = match keep {
-            0 => self.mark.purged,
+        self.metadata.last = match keep {
+            0 => self.metadata.purged,
             _ => self.id_at(first + keep as u64 - 1),
         };
-        let gone = self.entries.split_off(keep);
-        gone.iter().map(Slot::gone).collect()
+        let removed = self.entries.split_off(keep);
+        removed.iter().map(Slot::to_released).collect()
     }
 
-    /// Gives up what Raft no longer needs. Live blocks stay.
+    /// Purges the entries up to and including `upto`. Entries with a live block are retained.
     pub(crate) fn purge(&mut self, upto: LogId) -> Released {
         let mut released = Released::new();
         let mut index = self.first();
@@ -135,39 +130,39 @@ impl Group {
             if slot.block {
                 self.blocks.insert(index, slot);
             } else {
-                released.push(slot.gone());
+                released.push(slot.to_released());
             }
             index += 1;
         }
-        self.mark.purged = Some(upto);
-        if self.mark.last.is_none_or(|last| last.index < upto.index) {
-            self.mark.last = Some(upto);
+        self.metadata.purged = Some(upto);
+        if self.metadata.last.is_none_or(|last| last.index < upto.index) {
+            self.metadata.last = Some(upto);
         }
         released
     }
 
-    /// Takes a block that came with a snapshot.
+    /// Adds a block that was received with a snapshot.
     pub(crate) fn receive(&mut self, index: u64, slot: Slot) -> Released {
         let old = self.received.insert(index, slot);
-        old.iter().map(Slot::gone).collect()
+        old.iter().map(Slot::to_released).collect()
     }
 
-    /// The index of the first of `live` that is nowhere.
-    pub(crate) fn missing(&self, live: &[u64]) -> Option<u64> {
+    /// Returns the first index in `live` that is neither in the log nor among the received blocks.
+    pub(crate) fn first_missing(&self, live: &[u64]) -> Option<u64> {
         live.iter().copied().find(|index| self.slot(*index).is_none() && !self.received.contains_key(index))
     }
 
-    /// Makes a snapshot's state the group's: everything up to `last` is purged, exactly the blocks in `live`
-    /// (sorted) remain, and entries after `last` remain only if they follow it. What was received of later entries stays: the next
-    /// transfer may have begun while this one was being installed.
+    /// Installs a snapshot: purges up to `last` and retains exactly the blocks in `live`, which must be sorted. Entries
+    /// after `last` remain only if the log agrees with the snapshot at `last`. Received blocks after `last` remain,
+    /// because the next transfer may have started during this install.
     pub(crate) fn install(&mut self, last: LogId, live: &[u64]) -> Released {
         let mut released = Released::new();
         if self.id_at(last.index) != Some(last) {
-            // All of it is in conflict, or ends before the snapshot does.
+            // The log conflicts with the snapshot or ends before it.
             released.extend(self.truncate_conflict(last));
         }
         released.extend(self.purge(last));
-        // What lies beyond it came for a later snapshot.
+        // Received blocks after `last` belong to a later snapshot.
         let later = self.received.split_off(&last.index.saturating_add(1));
         for (index, slot) in std::mem::replace(&mut self.received, later) {
             let old = if live.binary_search(&index).is_ok() {
@@ -175,19 +170,19 @@ impl Group {
             } else {
                 Some(slot)
             };
-            released.extend(old.iter().map(Slot::gone));
+            released.extend(old.iter().map(Slot::to_released));
         }
         released.extend(self.retain_blocks(live));
         released
     }
 
-    /// Forgets entries after `last` and, because they may be another leader's, the ones up to it without a
-    /// block; blocks up to it were compared by checksum before the transfer.
+    /// Removes the entries after `last`, which may come from another leader. The purge that follows removes the earlier
+    /// entries that have no block. Earlier blocks were compared by checksum before the transfer.
     fn truncate_conflict(&mut self, last: LogId) -> Released {
         let released = self.truncate_after(Some(last.index));
-        if self.mark.last.is_some_and(|end| end.index == last.index) {
-            // Same index, other term: what counts is the snapshot's.
-            self.mark.last = Some(last);
+        if self.metadata.last.is_some_and(|end| end.index == last.index) {
+            // The last entry has the snapshot's index but another term. The snapshot's ID wins.
+            self.metadata.last = Some(last);
         }
         released
     }
@@ -196,40 +191,40 @@ impl Group {
     pub(crate) fn retain_blocks(&mut self, live: &[u64]) -> Released {
         let mut released = Released::new();
         self.blocks.retain(|index, slot| {
-            let stays = live.binary_search(index).is_ok();
-            if !stays {
-                released.push(slot.gone());
+            let retain = live.binary_search(index).is_ok();
+            if !retain {
+                released.push(slot.to_released());
             }
-            stays
+            retain
         });
         released
     }
 
-    /// The machine no longer needs the blocks of these entries.
+    /// Drops the blocks of the given entries, which the state machine no longer needs.
     pub(crate) fn drop_blocks(&mut self, dropped: &[u64]) -> Released {
         let mut released = Released::new();
         for index in dropped {
-            if let Some(at) = self.at(*index) {
+            if let Some(at) = self.position_of(*index) {
                 if let Some(slot) = self.entries.get_mut(at) {
                     slot.block = false;
                 }
             } else if let Some(slot) = self.blocks.remove(index) {
-                released.push(slot.gone());
+                released.push(slot.to_released());
             }
         }
         released
     }
 
-    /// Gives up what was received of the entries up to `index`: the group has come so far by its log, and has of them what
-    /// any later snapshot names. One that waits to be written stays.
-    pub(crate) fn forget_received(&mut self, index: u64) -> Released {
+    /// Releases the received blocks up to `index`. The group has reached `index` through its log, so the log has every
+    /// such block that a later snapshot can refer to. Blocks that are still queued for writing are retained.
+    pub(crate) fn release_received(&mut self, index: u64) -> Released {
         let mut released = Released::new();
         self.received.retain(|at, slot| {
-            let stays = *at > index || slot.place.is_none();
-            if !stays {
-                released.push(slot.gone());
+            let retain = *at > index || slot.location.is_none();
+            if !retain {
+                released.push(slot.to_released());
             }
-            stays
+            retain
         });
         released
     }
@@ -244,7 +239,7 @@ impl Group {
         old.map(|(index, slot)| (*index, slot)).chain(recent).filter(|(_, slot)| slot.block)
     }
 
-    /// The last entry of each term, of those that Raft may read from `from` to `to`.
+    /// Returns the last ID of each term among the unpurged entries in `from..=to`.
     pub(crate) fn last_of_terms(&self, from: u64, to: u64) -> Vec<LogId> {
         let mut found: Vec<LogId> = Vec::new();
         for (index, slot) in (from..=to).map_while(|index| Some((index, self.entry(index)?))) {
@@ -257,7 +252,7 @@ impl Group {
         found
     }
 
-    /// Live blocks at or below the purge point, from `from` on.
+    /// Returns the live blocks at or below the purge point, starting at index `from`.
     pub(crate) fn blocks_from(&self, from: u64) -> impl Iterator<Item = (u64, &Slot)> {
         self.blocks.range(from..).map(|(index, slot)| (*index, slot))
     }
@@ -266,45 +261,45 @@ impl Group {
         self.received.iter().map(|(index, slot)| (*index, slot))
     }
 
-    /// Everything, for a group that is removed.
+    /// Releases every record, for a group that is being removed.
     pub(crate) fn release_all(&self) -> Released {
-        self.all().map(Slot::gone).collect()
+        self.all_slots().map(Slot::to_released).collect()
     }
 
-    /// Everything that lies somewhere.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Slot> {
+    /// Returns all slots: unpurged entries, live blocks and received blocks.
+    pub(crate) fn all_slots(&self) -> impl Iterator<Item = &Slot> {
         self.entries.iter().chain(self.blocks.values()).chain(self.received.values())
     }
 
-    /// Bytes of the entries after `index`.
+    /// Returns the total size in bytes of the entries after `index`.
     pub(crate) fn bytes_since(&self, index: u64) -> u64 {
         let skip = usize::try_from((index + 1).saturating_sub(self.first())).unwrap_or(usize::MAX);
         self.entries.iter().skip(skip).map(|slot| u64::from(slot.len)).sum()
     }
 
-    /// Builds the group from what a replay found.
+    /// Builds the index from the result of a replay.
     ///
     /// # Errors
-    /// What is missing, when the entries after the purge point are not all there.
+    /// A description of the problem if the entries after the purge point are incomplete.
     pub(crate) fn from_replay(
-        mark: GroupMark,
+        metadata: GroupMetadata,
         mut entries: BTreeMap<u64, Slot>,
         received: BTreeMap<u64, Slot>,
     ) -> Result<Self, &'static str> {
-        let mut group = Self { mark, received, ..Self::default() };
-        let Some(last) = group.mark.last else { return Ok(group) };
+        let mut group = Self { metadata, received, ..Self::default() };
+        let Some(last) = group.metadata.last else { return Ok(group) };
         drop(entries.split_off(&last.index.saturating_add(1)));
-        let needed = match group.mark.purged {
+        let needed = match group.metadata.purged {
             Some(purged) => entries.split_off(&(purged.index + 1)),
             None => std::mem::take(&mut entries),
         };
         group.blocks = entries.into_iter().filter(|(_, slot)| slot.block).collect();
-        let first = group.mark.purged.map(|purged| purged.index + 1).or(needed.keys().next().copied());
+        let first = group.metadata.purged.map(|purged| purged.index + 1).or(needed.keys().next().copied());
         if needed.len() as u64 != (last.index + 1).saturating_sub(first.unwrap_or(last.index + 1)) {
-            return Err("entries that Raft still needs are not in the log");
+            return Err("unpurged entries are missing from the log");
         }
         if needed.last_key_value().is_some_and(|(_, slot)| slot.term != last.term) {
-            return Err("the last entry is not the one that was written");
+            return Err("the last entry does not have the recorded term");
         }
         group.entries = needed.into_values().collect();
         Ok(group)

@@ -1,7 +1,8 @@
-//! A file beside each full segment that lists its records, so that a start need not read every byte of the log.
+//! Segment index files. An index lists the records of one sealed (full) segment, so that startup need not read the
+//! whole log.
 
 use super::record::Header;
-use super::scan::{Scan, Scanned};
+use super::scan::{Scan, ScannedRecord};
 use super::segment::{SegmentId, index_path};
 use crate::disk::Disk;
 use crate::envelope::{Decoder, Encoder, Malformed, unseal};
@@ -11,12 +12,12 @@ use bytes::Bytes;
 
 const VERSION: u8 = 2;
 
-/// Writes the index of a full segment. Durable when it returns.
+/// Writes the index of a sealed segment. Durable on return.
 pub(crate) async fn write(disk: &dyn Disk, segment: SegmentId, scan: &Scan) -> Result<(), StorageError> {
     let mut out = Encoder::new(VERSION).u64(segment.number).u64(scan.end).u32(scan.write);
     out = out.u8(u8::from(scan.salvaged));
     for record in &scan.records {
-        // The header as it is in the segment: it checks itself, place included.
+        // The header is stored exactly as in the segment. The header's checksum also covers the segment and offset.
         out = out.u64(record.offset).bytes(&record.header.encode(segment, record.offset));
         if !record.header.kind.has_entry() {
             out = out.bytes(&record.body);
@@ -25,13 +26,14 @@ pub(crate) async fn write(disk: &dyn Disk, segment: SegmentId, scan: &Scan) -> R
     file::replace_checked(disk, &index_path(segment.number), &out.seal()).await
 }
 
-/// Reads the index of a segment; `None` when there is none or it cannot be used, and the segment must be read.
+/// Reads the index of a segment. Returns `None` if the index is missing or damaged; the caller must then scan the
+/// segment.
 pub(crate) async fn read(disk: &dyn Disk, segment: SegmentId) -> Result<Option<Scan>, StorageError> {
     match file::read_checked(disk, &index_path(segment.number)).await {
         Ok(Some(bytes)) => Ok(decode(segment, &bytes).ok()),
         Ok(None) => Ok(None),
         Err(StorageError::Corrupt { path, .. }) => {
-            tracing::warn!(path, "an index is damaged: the segment is read instead");
+            tracing::warn!(path, "a segment index is damaged; scanning the segment instead");
             Ok(None)
         }
         Err(error) => Err(error),
@@ -43,7 +45,7 @@ pub(crate) fn decode(segment: SegmentId, bytes: &[u8]) -> Result<Scan, Malformed
     if fields.u64()? != segment.number {
         return Err(Malformed::Field);
     }
-    let mut scan = Scan { end: fields.u64()?, write: fields.u32()?, whole: true, ..Scan::default() };
+    let mut scan = Scan { end: fields.u64()?, write: fields.u32()?, write_complete: true, ..Scan::default() };
     scan.salvaged = fields.u8()? != 0;
     while !fields.is_empty() {
         scan.records.push(record(segment, &mut fields)?);
@@ -51,9 +53,9 @@ pub(crate) fn decode(segment: SegmentId, bytes: &[u8]) -> Result<Scan, Malformed
     Ok(scan)
 }
 
-fn record(segment: SegmentId, fields: &mut Decoder<'_>) -> Result<Scanned, Malformed> {
+fn record(segment: SegmentId, fields: &mut Decoder<'_>) -> Result<ScannedRecord, Malformed> {
     let offset = fields.u64()?;
     let header = Header::decode(segment, offset, fields.bytes()?).ok_or(Malformed::Field)?;
     let body = if header.kind.has_entry() { Bytes::new() } else { Bytes::copy_from_slice(fields.bytes()?) };
-    Ok(Scanned { header, offset, body, damaged: false })
+    Ok(ScannedRecord { header, offset, body, damaged: false })
 }

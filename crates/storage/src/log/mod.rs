@@ -1,10 +1,19 @@
-//! The segmented log: one sequence of files for all groups of a node, written by one task (DESIGN §5).
+//! The segmented log: one sequence of files (*segments*) that holds the Raft entries and votes of all groups of a node.
+//!
+//! Callers update the in-memory [`State`] and queue *records*. Three background tasks do the rest:
+//!
+//! - The writer appends queued records to the newest (*active*) segment and syncs them. A full segment is *sealed*.
+//! - The maintenance task indexes sealed segments and reclaims their space.
+//! - The verifier rereads entries to find damage.
+//!
+//! An entry is *live* while Raft needs it or, after Raft has purged it, while the state machine needs its block (its
+//! payloads).
 
 mod damage;
 mod flipped_bit;
 mod group;
 pub(crate) mod index;
-mod keeper;
+mod maintenance;
 mod read;
 pub(crate) mod record;
 mod replay;
@@ -12,14 +21,16 @@ mod salvage;
 pub(crate) mod scan;
 pub(crate) mod segment;
 mod state;
+mod verifier;
 mod writer;
 
 pub use damage::{DamagedEntry, FoundEntry};
-pub(crate) use group::{Group, Released, Slot};
+pub(crate) use group::{GroupLog, Released, Slot};
 pub(crate) use replay::{Replay, replay};
 pub(crate) use salvage::salvage;
 pub(crate) use segment::DIR;
-pub use state::Done;
+pub use state::DurableCallback;
+pub(crate) use state::QueuedRecord;
 
 use crate::disk::Disk;
 use crate::error::StorageError;
@@ -27,59 +38,60 @@ use crate::file;
 use crate::options::StorageOptions;
 use crate::stats::{Counters, StorageStats};
 use bytes::Bytes;
-use quorate_types::probe;
+use quorate_types::simulation;
 use quorate_types::{GroupId, LogId};
 use record::{BODY_BYTES_MAX, Kind};
-use state::{Op, Queued, State};
+use state::{Op, State};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, oneshot, watch};
 
-/// Larger bodies stay where they lie. Frames of gRPC are read into buffers of 8 KiB and more.
+/// Bodies up to this size are copied by [`copy_if_small`]. gRPC frames are read into buffers of at least 8 KiB.
 const COPIED_BYTES_MAX: usize = 8 << 10;
 
-/// Says that bytes of the log were found damaged while the node ran: the next start refuses the directory.
+/// A marker file that is written when a running node finds damage that stops the log. The next start then rejects the
+/// directory.
 pub(crate) const DAMAGED: &str = "log.damaged";
-/// There while a process has the log open, and after it unless it was closed in order: a sync may have failed, and what can
-/// be read of the newest segment be in memory only. Never synced: it is for a process that finds the same page cache. A power
-/// cut takes both.
+/// A marker file that exists while the log is open and is deleted by a clean shutdown. If a start finds it, a sync may
+/// have failed, and parts of the newest segment may exist only in the page cache. The marker needs no sync, because it
+/// only matters while that page cache survives.
 pub(crate) const UNSYNCED: &str = "log.unsynced";
 
-/// The writer, the keeper and the verifier.
+/// Number of background tasks: the writer, the maintenance task and the verifier.
 const TASKS: u8 = 3;
 
-/// One Raft entry as the log sees it.
+/// One Raft entry, as it is appended to and read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its place in the group's log.
+    /// The term and index of the entry in its group's log.
     pub id: LogId,
-    /// It carries message payloads, which may be needed when Raft has purged the entry: until a checkpoint says
-    /// that the block was dropped.
+    /// Whether the entry contains a block of message payloads. Such an entry is retained after Raft purges it, until a
+    /// checkpoint drops the block.
     pub block: bool,
-    /// Opaque, at most [`BODY_BYTES_MAX`].
+    /// The opaque content of the entry, at most [`BODY_BYTES_MAX`] bytes.
     pub bytes: Bytes,
 }
 
-/// The log of all groups. Lives as long as its writer.
-pub(crate) struct Log {
+/// The log of all groups, shared between the callers and the background tasks.
+pub struct Log {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) options: StorageOptions,
     pub(crate) counters: Counters,
     state: Mutex<State>,
     wake_writer: Notify,
-    wake_keeper: Notify,
+    wake_maintenance: Notify,
     wake_verifier: Notify,
-    /// Counts damage that was found or repaired.
+    /// Incremented whenever damage is found or repaired.
     damage: watch::Sender<u64>,
-    /// The keeper has finished a stretch of zeros.
+    /// Notified when the maintenance task has finished a write of zeros.
     zeroed: Notify,
     failed: watch::Sender<Option<Arc<StorageError>>>,
-    /// How many of the two tasks have ended.
-    ended: watch::Sender<u8>,
+    /// Number of background tasks that have finished.
+    finished_tasks: watch::Sender<u8>,
 }
 
 impl Log {
-    /// Starts the writer and the keeper on what a replay found.
+    /// Starts the background tasks on the state that a replay produced.
     pub(crate) fn start(disk: Arc<dyn Disk>, options: StorageOptions, replay: Replay) -> Arc<Self> {
         let (state, tail) = replay.into_parts();
         let log = Arc::new(Self {
@@ -88,18 +100,16 @@ impl Log {
             counters: Counters::default(),
             state: Mutex::new(state),
             wake_writer: Notify::new(),
-            wake_keeper: Notify::new(),
+            wake_maintenance: Notify::new(),
             wake_verifier: Notify::new(),
             damage: watch::Sender::new(0),
             zeroed: Notify::new(),
             failed: watch::Sender::new(None),
-            ended: watch::Sender::new(0),
+            finished_tasks: watch::Sender::new(0),
         });
-        let (writer, keeper) =
-            (writer::Writer::new(Arc::clone(&log), tail), keeper::Keeper::new(Arc::clone(&log)));
-        tokio::spawn(writer.run());
-        tokio::spawn(keeper.run());
-        tokio::spawn(damage::Verifier::new(Arc::clone(&log)).run());
+        tokio::spawn(writer::Writer::new(Arc::clone(&log), tail).run());
+        tokio::spawn(maintenance::MaintenanceTask::new(Arc::clone(&log)).run());
+        tokio::spawn(verifier::run(Arc::clone(&log)));
         log
     }
 
@@ -107,9 +117,9 @@ impl Log {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn usable(&self) -> Result<MutexGuard<'_, State>, StorageError> {
+    fn lock_if_usable(&self) -> Result<MutexGuard<'_, State>, StorageError> {
         let state = self.lock();
-        state.usable()?;
+        state.check_usable()?;
         Ok(state)
     }
 
@@ -117,22 +127,22 @@ impl Log {
         self.failed.subscribe()
     }
 
-    /// Leaves word for the next start of what stops the log, then stops it.
+    /// Stops the log. If the error is damage, first records it for the next start.
     pub(crate) async fn fail(&self, error: StorageError) -> StorageError {
-        note(&*self.disk, &error).await;
+        write_damage_marker(&*self.disk, &error).await;
         self.stop(error)
     }
 
-    /// Stops everything, for good: the first error counts, every waiting callback gets it.
+    /// Stops the log permanently. Only the first error is retained, and every queued callback receives it.
     pub(crate) fn stop(&self, error: StorageError) -> StorageError {
         let error = Arc::new(error);
         let (first, waiting) = {
             let mut state = self.lock();
             let first = Arc::clone(state.stopped.get_or_insert_with(|| Arc::clone(&error)));
-            (first, state.abandon())
+            (first, state.take_callbacks())
         };
         if Arc::ptr_eq(&first, &error) {
-            tracing::error!(%error, "the storage stops");
+            tracing::error!(%error, "stopping the storage");
             self.failed.send_replace(Some(Arc::clone(&first)));
         }
         self.wake_all();
@@ -142,112 +152,112 @@ impl Log {
         StorageError::Stopped(first)
     }
 
+    /// Stops the log if the calling task is unwinding from a panic. The task may have left a change half done, and
+    /// callers may be waiting for it.
+    pub(crate) fn stop_if_panicking(&self) {
+        if std::thread::panicking() {
+            // There is no caller to return the error to.
+            drop(self.stop(StorageError::Panicked));
+        }
+    }
+
     fn wake_all(&self) {
         self.wake_writer.notify_one();
-        self.wake_keeper.notify_one();
+        self.wake_maintenance.notify_one();
         self.wake_verifier.notify_one();
         self.zeroed.notify_one();
     }
 
     /// Appends entries. They can be read when this returns; `done` is called after they are durable.
-    pub(crate) fn append(&self, id: GroupId, records: Vec<Record>, done: Done) -> Result<(), StorageError> {
+    pub(crate) fn append(
+        &self,
+        id: GroupId,
+        records: Vec<Record>,
+        done: DurableCallback,
+    ) -> Result<(), StorageError> {
         let mut queued = Vec::with_capacity(records.len());
         for record in records {
             check_len(id, "an entry", record.bytes.len())?;
-            // The checksum is made here, on the caller's thread, and not by the one writer.
+            // The checksum is computed on the caller's thread, to keep that work off the single writer task.
             let block = record.block;
-            queued.push(Queued { block, ..Queued::new(Kind::Entry, id, record.id, by_itself(record.bytes)) });
+            queued.push(QueuedRecord {
+                block,
+                ..QueuedRecord::new(Kind::Entry, id, record.id, copy_if_small(record.bytes))
+            });
         }
-        let mut state = self.usable()?;
+        let mut state = self.lock_if_usable()?;
         let group = state.groups.entry(id).or_default();
-        let mut due = group.next();
+        let mut next_index = group.next();
         for record in &queued {
-            if let Some(expected) = due.filter(|due| *due != record.id.index) {
+            if let Some(expected) = next_index.filter(|next_index| *next_index != record.id.index) {
                 return Err(StorageError::NotNext { group: id, expected, got: record.id.index });
             }
-            due = Some(record.id.index + 1);
+            next_index = Some(record.id.index + 1);
         }
         for mut record in queued {
-            record.ticket = state.ticket();
-            let slot = Slot {
-                term: record.id.term,
-                len: record.len(),
-                crc: record.body_crc,
-                block: record.block,
-                place: None,
-                bytes: Some(record.body.clone()),
-                ticket: record.ticket,
-            };
+            let slot = state.cache_entry(&mut record);
             state.groups.entry(id).or_default().push(record.id, slot);
-            state.remember(id, record.id.index, record.len(), record.ticket);
             state.enqueue(Op::Record(record));
         }
-        if probe::planted("acknowledge before the fsync") {
+        if simulation::bug_enabled("acknowledge before the fsync") {
             drop(state);
             done(Ok(()));
         } else {
-            state.enqueue(Op::Call(done));
+            state.enqueue(Op::Callback(done));
             drop(state);
         }
         self.wake_writer.notify_one();
         Ok(())
     }
 
-    /// Takes a block that came with a snapshot. Durable when the next barrier is.
+    /// Queues a block that was received with a snapshot. It is durable after the next [`Log::barrier`].
     pub(crate) fn receive(&self, id: GroupId, block: LogId, bytes: Bytes) -> Result<(), StorageError> {
         check_len(id, "a block", bytes.len())?;
-        let mut record = Queued { block: true, ..Queued::new(Kind::Received, id, block, by_itself(bytes)) };
-        let mut state = self.usable()?;
-        record.ticket = state.ticket();
-        let slot = Slot {
-            term: block.term,
-            len: record.len(),
-            crc: record.body_crc,
+        let mut record = QueuedRecord {
             block: true,
-            place: None,
-            bytes: Some(record.body.clone()),
-            ticket: record.ticket,
+            ..QueuedRecord::new(Kind::Received, id, block, copy_if_small(bytes))
         };
+        let mut state = self.lock_if_usable()?;
+        let slot = state.cache_entry(&mut record);
         record.released = state.groups.entry(id).or_default().receive(block.index, slot);
-        state.remember(id, block.index, record.len(), record.ticket);
         state.enqueue(Op::Record(record));
         drop(state);
         self.wake_writer.notify_one();
         Ok(())
     }
 
-    /// Changes a group under the lock, queues the record that `change` returns, and waits until it is durable.
-    /// With no record it waits for what was queued before.
+    /// Runs `change` under the lock, queues the record that it returns, and waits until the record is durable. If it
+    /// returns no record, waits for the records that were queued earlier.
     pub(crate) async fn change(
         &self,
-        change: impl FnOnce(&mut State) -> Result<Option<Queued>, StorageError>,
+        change: impl FnOnce(&mut State) -> Result<Option<QueuedRecord>, StorageError>,
     ) -> Result<(), StorageError> {
         let (sender, wait) = oneshot::channel();
         {
-            let mut state = self.usable()?;
+            let mut state = self.lock_if_usable()?;
             if let Some(record) = change(&mut state)? {
                 state.enqueue(Op::Record(record));
             }
             let done = move |result: io::Result<()>| {
-                // The caller may have gone; the record is written all the same.
+                // The caller may have been cancelled. The record is written regardless.
                 let _ = sender.send(result);
             };
-            state.enqueue(Op::Call(Box::new(done)));
+            state.enqueue(Op::Callback(Box::new(done)));
         }
         self.wake_writer.notify_one();
         match wait.await {
             Ok(Ok(())) => Ok(()),
-            _ => Err(self.usable().err().unwrap_or(StorageError::Closed)),
+            _ => Err(self.lock_if_usable().err().unwrap_or(StorageError::Closed)),
         }
     }
 
-    /// Returns when everything queued so far is durable.
+    /// Waits until all records queued so far are durable.
     pub(crate) async fn barrier(&self) -> Result<(), StorageError> {
         self.change(|_| Ok(None)).await
     }
 
-    pub(crate) fn wake_keeper(&self) {
-        self.wake_keeper.notify_one();
+    pub(crate) fn wake_maintenance(&self) {
+        self.wake_maintenance.notify_one();
     }
 
     pub(crate) fn stats(&self) -> StorageStats {
@@ -259,80 +269,64 @@ impl Log {
             live_bytes: state.segments.values().map(|segment| segment.live_bytes).sum(),
             segments: state.segments.len() as u64,
             spare_segments: state.spares.len() as u64,
-            window_bytes: state.window_bytes(),
+            cache_bytes: state.cache_bytes(),
             queued_bytes: state.queued_bytes(),
             ..StorageStats::default()
         };
         self.counters.read(stats)
     }
 
-    /// Reports each time when damage was found or repaired.
-    pub(crate) fn damage(&self) -> watch::Receiver<u64> {
-        self.damage.subscribe()
-    }
-
-    /// Writes what is queued and ends the tasks.
+    /// Writes all queued records and stops the background tasks.
     pub(crate) async fn close(&self) {
-        let mut ended = self.ended.subscribe();
+        let mut finished_tasks = self.finished_tasks.subscribe();
         {
             let mut state = self.lock();
-            let begun = state.segments.last_key_value().is_some_and(|(_, active)| active.end > 0);
-            if begun && state.usable().is_ok() {
-                // Another write behind the last one: damage of that is not taken for a torn write then.
-                state.enqueue(Op::Record(Queued::resume()));
+            let active_has_records =
+                state.segments.last_key_value().is_some_and(|(_, active)| active.end > 0);
+            if active_has_records && state.check_usable().is_ok() {
+                // Add an empty write, so that damage in the last real write cannot be mistaken for a torn write.
+                state.enqueue(Op::Record(QueuedRecord::noop()));
             }
             state.closed = true;
         }
         self.wake_all();
         // The sender lives as long as the log, so the wait cannot fail.
-        let _ = ended.wait_for(|ended| *ended == TASKS).await;
+        let _ = finished_tasks.wait_for(|finished_tasks| *finished_tasks == TASKS).await;
         if self.lock().stopped.is_none()
-            && let Err(error) = file::remove_if_there(&*self.disk, UNSYNCED).await
+            && let Err(error) = file::remove_if_exists(&*self.disk, UNSYNCED).await
         {
-            tracing::warn!(%error, "the next start writes the newest segment anew, for nothing");
+            tracing::warn!(%error, "could not record the clean shutdown; the next start rewrites the newest segment");
         }
     }
 }
 
-/// Leaves word for the next start of damage.
-async fn note(disk: &dyn Disk, error: &StorageError) {
+/// Writes the [`DAMAGED`] marker file if `error` reports damage.
+async fn write_damage_marker(disk: &dyn Disk, error: &StorageError) {
     let StorageError::Corrupt { .. } = error else { return };
     if let Err(error) = file::replace_checked(disk, DAMAGED, error.to_string().as_bytes()).await {
-        tracing::warn!(%error, "why the log stops could not be noted");
+        tracing::warn!(%error, "could not record the log damage for the next start");
     }
 }
 
-/// Held by each task while it runs. A task that panics stops the log: without it nothing would ever be answered.
-struct Running(Arc<Log>);
+/// A guard that each background task holds while it runs. [`Log::close`] waits until all of them are dropped.
+struct TaskGuard(Arc<Log>);
 
-impl Running {
+impl TaskGuard {
     fn new(log: &Arc<Log>) -> Self {
         Self(Arc::clone(log))
     }
 }
 
-impl Drop for Running {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            // What it returns is for callers; there is none.
-            drop(self.0.stop(StorageError::Panicked));
-        }
-        self.0.ended.send_modify(|ended| *ended += 1);
+        self.0.stop_if_panicking();
+        self.0.finished_tasks.send_modify(|finished_tasks| *finished_tasks += 1);
     }
 }
 
-/// A record that sets a group's purge point and end.
-pub(crate) fn marking(kind: Kind, group: GroupId, mark: &record::GroupMark, released: Released) -> Queued {
-    Queued::marking(kind, group, mark, released)
-}
-
-/// A record that sets a group's vote.
-pub(crate) fn voting(group: GroupId, vote: Vec<u8>) -> Queued {
-    Queued::new(Kind::Vote, group, LogId::default(), vote.into())
-}
-
-/// A small body that came in a frame keeps all of that in memory, for as long as it is in the window: a copy does not.
-fn by_itself(body: Bytes) -> Bytes {
+/// Copies a small body. It may be a slice of a much larger network buffer, which would stay allocated while the entry
+/// is cached.
+fn copy_if_small(body: Bytes) -> Bytes {
     if body.len() > COPIED_BYTES_MAX { body } else { Bytes::copy_from_slice(&body) }
 }
 

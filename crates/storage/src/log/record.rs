@@ -1,51 +1,56 @@
-//! One record of the log: a header of 48 bytes, the body, zeros up to a multiple of eight.
+//! The on-disk format of a log record: a 48-byte header, the body, and zero padding to a multiple of eight bytes.
+//!
+//! A *write* is the sequence of records that the writer syncs together. Each header has the number of its write and a
+//! flag for the last record of the write. With these, a scan can tell a *torn* write (one that a crash interrupted)
+//! from damage.
 
 use super::segment::SegmentId;
 use crate::envelope::{Encoder, Malformed, unseal};
 use bytes::{BufMut, Bytes};
 use quorate_types::{GroupId, LogId, Parts};
 
-/// Bytes in front of a body.
+/// The length of a record header in bytes.
 pub(crate) const HEADER_LEN: usize = 48;
-/// Records begin at multiples of this, so that looking for one behind a bad spot needs few tries.
+/// Records begin at multiples of this, so a search for the next record after damage has fewer offsets to try.
 pub(crate) const ALIGN: u64 = 8;
-/// No body is larger: far above the 4 MiB of a batch, far below what would hurt to allocate.
+/// Maximum length of a record body. It is far above the 4 MiB of a batch, and still small enough to allocate safely.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 
-/// Where the segment's salt is in a header, and how many bytes it has.
+/// The offset of the segment's salt in a header.
 const SALT_AT: usize = 18;
 const SALT_LEN: usize = 6;
 
 const LAST_OF_WRITE: u8 = 1;
 const BLOCK: u8 = 2;
 
-/// What a record says. The numbers are on disk.
+/// The type of a record. The numbers are part of the on-disk format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// First of a segment: format, the segment before and where that ended.
+    /// The first record of a segment. It holds the format version, and the number and end offset of the previous
+    /// segment.
     Header = 1,
-    /// A group's vote, purge point and last entry, repeated at the start of each segment so that the segments
-    /// before need not be kept for them.
+    /// A group's vote, purge point and last log ID. Repeated at the start of each segment, so that earlier segments
+    /// need not be retained for them.
     State = 2,
     /// A Raft entry.
     Entry = 3,
     /// The newest vote of a group.
     Vote = 4,
-    /// The log of the group ends here; later entries are void.
+    /// Sets the end of the group's log and removes all later entries.
     Truncate = 5,
-    /// Raft needs nothing up to here.
+    /// Sets the group's purge point.
     Purge = 6,
-    /// An entry in a new place. Never truncates.
-    Carry = 7,
-    /// A block that came with a snapshot, waiting for its [`Kind::Install`].
+    /// A new copy of an existing entry. Unlike [`Kind::Entry`], it does not set the end of the log.
+    Relocated = 7,
+    /// A block that was received with a snapshot. It takes effect with the next [`Kind::Install`].
     Received = 8,
-    /// A snapshot was installed: purges, and takes in what was received.
+    /// A snapshot was installed. Purges the log and adds the received blocks to the group.
     Install = 9,
-    /// Nothing of the group exists any more.
+    /// The group was removed.
     Remove = 10,
-    /// Has no content. It ends a write that a power cut had torn, or proves that the write before it was complete.
-    Resume = 11,
+    /// An empty record. It terminates a torn write, or proves that the previous write was complete.
+    Noop = 11,
 }
 
 impl Kind {
@@ -57,24 +62,24 @@ impl Kind {
             4 => Self::Vote,
             5 => Self::Truncate,
             6 => Self::Purge,
-            7 => Self::Carry,
+            7 => Self::Relocated,
             8 => Self::Received,
             9 => Self::Install,
             10 => Self::Remove,
-            11 => Self::Resume,
+            11 => Self::Noop,
             _ => return None,
         })
     }
 
-    /// Whether the body is an entry's bytes, which stay in the file until somebody reads them.
+    /// Returns true if the body holds the bytes of an entry. A replay does not keep such bodies in memory.
     pub(crate) fn has_entry(self) -> bool {
-        matches!(self, Self::Entry | Self::Carry | Self::Received)
+        matches!(self, Self::Entry | Self::Relocated | Self::Received)
     }
 }
 
-/// Where a record lies. Ordered as the records were written.
+/// The location of a record in the log. Locations sort in write order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
 }
@@ -85,21 +90,22 @@ pub(crate) struct Header {
     pub(crate) kind: Kind,
     pub(crate) group: GroupId,
     pub(crate) id: LogId,
-    /// The entry carries payloads that may outlive the Raft log.
+    /// Whether the entry contains a block of payloads, which may be needed after Raft purges the entry.
     pub(crate) block: bool,
     pub(crate) len: u32,
-    /// Plain CRC-32C of the body; the header's own is the seeded one and covers it.
+    /// The plain CRC-32C of the body. The header's own checksum covers this field and is seeded with the record's
+    /// location.
     pub(crate) body_crc: u32,
-    /// Counts the writes of the segment, from 1.
+    /// The number of the write that contains this record. Starts at 1 in each segment.
     pub(crate) write: u32,
     pub(crate) last_of_write: bool,
 }
 
 impl Header {
-    /// That of a [`Kind::Resume`], which is a write of its own.
-    pub(crate) fn resume(write: u32) -> Self {
+    /// Returns the header of a [`Kind::Noop`] record that forms a write by itself.
+    pub(crate) fn noop(write: u32) -> Self {
         Self {
-            kind: Kind::Resume,
+            kind: Kind::Noop,
             group: GroupId::SYSTEM,
             id: LogId::default(),
             block: false,
@@ -110,7 +116,7 @@ impl Header {
         }
     }
 
-    /// Bytes of the whole record on disk.
+    /// Returns the size of the record on disk in bytes, including header and padding.
     pub(crate) fn size(&self) -> u64 {
         record_size(self.len)
     }
@@ -132,12 +138,14 @@ impl Header {
         bytes
     }
 
-    /// Decodes the header at `offset` of `segment`; `None` when there is none. The body is not looked at.
+    /// Decodes the header at `offset` of `segment`. Returns `None` if `bytes` is not a valid header. Does not check the
+    /// body.
     pub(crate) fn decode(segment: SegmentId, offset: u64, bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; HEADER_LEN] = bytes.first_chunk()?;
         let u32_at = |at: usize| bytes[at..].first_chunk().map_or(0, |b| u32::from_le_bytes(*b));
         let u64_at = |at: usize| bytes[at..].first_chunk().map_or(0, |b| u64::from_le_bytes(*b));
-        // The cheap tests first: this runs at every place of a tail when a write was torn.
+        // Cheap checks come first, because after a torn write this runs at every aligned offset of the rest of the
+        // file.
         if bytes[SALT_AT..SALT_AT + SALT_LEN] != segment.salt.to_le_bytes()[..SALT_LEN] {
             return None;
         }
@@ -161,32 +169,33 @@ impl Header {
         })
     }
 
-    /// Whether `body` is what was written.
-    pub(crate) fn fits(&self, body: &[u8]) -> bool {
+    /// Returns true if `body` has the length and checksum that this header records.
+    pub(crate) fn matches_body(&self, body: &[u8]) -> bool {
         body.len() == self.len as usize && crc32c::crc32c(body) == self.body_crc
     }
 }
 
-/// Covers the header, which has the segment's salt, and its place, so that a copy of a record elsewhere is not valid.
+/// Computes a checksum over the header, including its salt, and its location. So a copy of a record is invalid at any
+/// other location.
 fn header_crc(segment: SegmentId, offset: u64, header: &[u8]) -> u32 {
     let seed = crc32c::crc32c(&segment.number.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c_append(seed, &offset.to_le_bytes()), header)
 }
 
-/// Bytes that a record with a body of `len` takes.
+/// Returns the size on disk of a record whose body has `len` bytes.
 pub(crate) fn record_size(len: u32) -> u64 {
     (HEADER_LEN as u64 + u64::from(len)).next_multiple_of(ALIGN)
 }
 
-/// Appends the record to `parts`, whose first byte will lie at `start` of `segment`. Returns where among the small bytes its
-/// header is.
+/// Appends a record to `parts`, which will be written at offset `start` of `segment`. Returns the offset of the header
+/// in `parts.small()`.
 pub(crate) fn put(parts: &mut Parts, segment: SegmentId, start: u64, header: &Header, body: &Bytes) -> usize {
     let offset = start + parts.len() as u64;
-    let at = parts.small().len();
-    parts.small().put_slice(&header.encode(segment, offset));
+    let at = parts.inline().len();
+    parts.inline().put_slice(&header.encode(segment, offset));
     parts.put(body);
     let padding = record_size(header.len) - HEADER_LEN as u64 - body.len() as u64;
-    parts.small().put_bytes(0, usize::try_from(padding).unwrap_or(0));
+    parts.inline().put_bytes(0, usize::try_from(padding).unwrap_or(0));
     at
 }
 
@@ -195,62 +204,63 @@ const FORMAT: u8 = 1;
 /// Body of a [`Kind::Header`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentStart {
-    /// The segment before this one, and where its last record ended; none for the first of all.
+    /// The number and end offset of the previous segment, or `None` for the first segment of the log.
     pub(crate) previous: Option<(u64, u64)>,
 }
 
 impl SegmentStart {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let (there, (number, end)) = (self.previous.is_some(), self.previous.unwrap_or_default());
-        Encoder::new(FORMAT).u8(u8::from(there)).u64(number).u64(end).seal()
+        let (has_previous, (number, end)) = (self.previous.is_some(), self.previous.unwrap_or_default());
+        Encoder::new(FORMAT).u8(u8::from(has_previous)).u64(number).u64(end).seal()
     }
 
     pub(crate) fn decode(body: &[u8]) -> Result<Self, Malformed> {
         let mut fields = unseal(body, FORMAT)?;
-        let there = fields.u8()? != 0;
+        let has_previous = fields.u8()? != 0;
         let previous = (fields.u64()?, fields.u64()?);
         fields.end()?;
-        Ok(Self { previous: there.then_some(previous) })
+        Ok(Self { previous: has_previous.then_some(previous) })
     }
 }
 
-/// What the log says of a group besides its entries. Body of [`Kind::State`], [`Kind::Truncate`],
+/// A group's purge point, last log ID and vote. This is the body of [`Kind::State`], [`Kind::Truncate`],
 /// [`Kind::Purge`] and [`Kind::Install`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupMark {
+pub(crate) struct GroupMetadata {
     pub(crate) purged: Option<LogId>,
     pub(crate) last: Option<LogId>,
     pub(crate) vote: Option<Vec<u8>>,
-    /// Where the newest [`Kind::Install`] lies (or lay): what was received before it, of entries up to its own, has been taken in.
-    pub(crate) installed: Option<Place>,
+    /// The location of the newest [`Kind::Install`], whose segment may have been retired since. Blocks that were
+    /// received before this location, up to the snapshot's last entry, are part of the group.
+    pub(crate) installed: Option<Location>,
 }
 
-impl GroupMark {
+impl GroupMetadata {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let place = self.installed.unwrap_or_default();
+        let location = self.installed.unwrap_or_default();
         Encoder::new(FORMAT)
             .log_id(self.purged)
             .log_id(self.last)
             .optional(self.vote.as_deref())
             .u8(u8::from(self.installed.is_some()))
-            .u64(place.segment)
-            .u64(place.offset)
+            .u64(location.segment)
+            .u64(location.offset)
             .seal()
     }
 
     pub(crate) fn decode(body: &[u8]) -> Result<Self, Malformed> {
         let mut fields = unseal(body, FORMAT)?;
-        let mark = Self {
+        let metadata = Self {
             purged: fields.log_id()?,
             last: fields.log_id()?,
             vote: fields.optional()?.map(<[u8]>::to_vec),
-            installed: match (fields.u8()?, Place { segment: fields.u64()?, offset: fields.u64()? }) {
+            installed: match (fields.u8()?, Location { segment: fields.u64()?, offset: fields.u64()? }) {
                 (0, _) => None,
-                (_, place) => Some(place),
+                (_, location) => Some(location),
             },
         };
         fields.end()?;
-        Ok(mark)
+        Ok(metadata)
     }
 }
 
@@ -273,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_valid_only_in_its_own_segment_and_place() {
+    fn record_is_valid_only_at_its_own_location() {
         let header = header(5, crc32c::crc32c(b"hello"));
         let segment = SegmentId::new(12, 7);
         let bytes = header.encode(segment, 4096);
@@ -281,7 +291,9 @@ mod tests {
         assert_eq!(Header::decode(SegmentId::new(13, 7), 4096, &bytes), None);
         assert_eq!(Header::decode(SegmentId::new(12, 8), 4096, &bytes), None);
         assert_eq!(Header::decode(segment, 4104, &bytes), None);
-        assert!(header.fits(b"hello") && !header.fits(b"hellO") && !header.fits(b"hell"));
+        assert!(
+            header.matches_body(b"hello") && !header.matches_body(b"hellO") && !header.matches_body(b"hell")
+        );
     }
 
     #[test]
@@ -311,22 +323,22 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_behind_which_nothing_could_come_is_refused() {
+    fn metadata_with_maximum_index_is_rejected() {
         let last = Some(LogId { term: 1, index: u64::MAX });
-        let mark = GroupMark { last, ..GroupMark::default() };
-        assert_eq!(GroupMark::decode(&mark.encode()), Err(Malformed::Field));
+        let metadata = GroupMetadata { last, ..GroupMetadata::default() };
+        assert_eq!(GroupMetadata::decode(&metadata.encode()), Err(Malformed::Field));
     }
 
     #[test]
-    fn marks_come_back() {
+    fn metadata_and_segment_start_round_trip() {
         let id = LogId { term: 1, index: 2 };
-        let mark = GroupMark {
+        let metadata = GroupMetadata {
             purged: Some(id),
             last: None,
             vote: Some(vec![1, 2]),
-            installed: Some(Place { segment: 4, offset: 8 }),
+            installed: Some(Location { segment: 4, offset: 8 }),
         };
-        assert_eq!(GroupMark::decode(&mark.encode()), Ok(mark));
+        assert_eq!(GroupMetadata::decode(&metadata.encode()), Ok(metadata));
         let start = SegmentStart { previous: Some((4, 77)) };
         assert_eq!(SegmentStart::decode(&start.encode()), Ok(start));
     }

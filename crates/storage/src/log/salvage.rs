@@ -1,30 +1,32 @@
-//! Reading what is left of a log whose headers are destroyed or whose files are missing, for `quorate cluster recover`.
+//! Salvage: reads the remaining records of a log with destroyed headers or missing files, for `quorate cluster
+//! recover`.
 //!
 //! A salvage treats every existing segment as closed, and continues the log in a new one. It writes no record until the operator has
 //! accepted the loss. Then each segment gets an index of the records that were found, so later starts never scan the destroyed bytes.
 
 use super::group::Slot;
-use super::record::{Kind, Place};
-use super::replay::{Replay, list, open_file, take_all, write_anew};
+use super::record::{Kind, Location};
+use super::replay::{Replay, apply_scan, list, open_file, rewrite_segment};
 use super::scan::{OnDestroyed, Scan, scan};
 use super::segment::{DIR, SegmentId};
-use super::state::{Queued, Segment};
+use super::state::{QueuedRecord, Segment};
 use super::writer::Tail;
 use super::{DAMAGED, Log, index};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{OpenError, StorageError, io};
-use crate::file::remove_if_there;
+use crate::file::remove_if_exists;
 use quorate_types::{GroupId, LogId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The place of a block whose record was not found. Segments are numbered from 1.
-const NOWHERE: Place = Place { segment: 0, offset: 0 };
+/// The location of a block whose record was not found. It cannot be a real location, because segments are numbered from
+/// 1.
+const MISSING_LOCATION: Location = Location { segment: 0, offset: 0 };
 
 /// Reads all records that can be found. [`Replay::keep_usable`] must be called for each group before the log is started.
 ///
 /// # Errors
-/// When the disk fails, or a newer program wrote the log.
+/// Fails if a disk operation fails or a newer version wrote the log.
 pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
     let mut segments = list(disk).await?.segments;
     let (id, file) = empty_newest_segment(disk, &mut segments).await?;
@@ -36,7 +38,7 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
             Some(records) => (records, true),
             None => {
                 let records = scan(&file, id, None, OnDestroyed::Skip).await?;
-                write_anew(&*file, id, records.end).await?;
+                rewrite_segment(&*file, id, records.end).await?;
                 file.sync().await.map_err(io("syncing", &path))?;
                 (without_broken_head(records), false)
             }
@@ -44,20 +46,27 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
         found.push((Segment { end: records.end, sealed: true, indexed, ..Segment::new(id, file) }, records));
     }
     let previous = found.last().map(|(segment, _)| (segment.id.number, segment.end));
-    let tail =
-        Tail { segment: id, file: Arc::clone(&file), end: 0, write: 0, previous, marks: BTreeMap::new() };
+    let tail = Tail {
+        segment: id,
+        file: Arc::clone(&file),
+        end: 0,
+        write: 0,
+        previous,
+        group_metadata: BTreeMap::new(),
+    };
     let mut replay = Replay::new(tail, 0);
     replay.salvaged = true;
     replay.segments.insert(id.number, Segment::new(id, file));
     for (mut segment, records) in found {
-        take_all(&mut replay, segment.id, &records)?;
-        segment.listed = (!segment.indexed).then_some(Scan { salvaged: true, ..records });
+        apply_scan(&mut replay, segment.id, &records)?;
+        segment.pending_index = (!segment.indexed).then_some(Scan { salvaged: true, ..records });
         replay.segments.insert(segment.id.number, segment);
     }
     Ok(replay)
 }
 
-/// The segment in which the log continues. An empty newest one, as an earlier salvage leaves it, is taken out of `segments` and used.
+/// Returns the segment in which the log continues. If an earlier salvage left an empty newest segment, it is removed
+/// from `segments` and reused. Otherwise a new segment is created.
 async fn empty_newest_segment(
     disk: &dyn Disk,
     segments: &mut BTreeSet<SegmentId>,
@@ -75,7 +84,8 @@ async fn empty_newest_segment(
     Ok((id, file))
 }
 
-/// A replay removes each group that the head of a segment does not name. So a head that may lack a group must not count as a head.
+/// Drops the segment's header record if its head (the list of all groups that follows that record) may be incomplete. A
+/// replay would otherwise remove the groups that are missing from the list.
 fn without_broken_head(mut scan: Scan) -> Scan {
     let mut end = 0;
     let mut adjacent = scan.records.iter().take_while(|record| {
@@ -90,44 +100,46 @@ fn without_broken_head(mut scan: Scan) -> Scan {
 }
 
 impl Replay {
-    /// Reduces a group's log to what its rows, which are as of `applied`, can continue with: the blocks in `alive`, and the entries after
-    /// `applied` up to the first missing one. A missing block is reported as a damaged entry. Returns the number of entries cut off.
+    /// Reduces a group's log to what can be used with rows as of `applied`: the live blocks, and the entries after
+    /// `applied` up to the first gap. A missing block is reported as a damaged entry. Returns the number of discarded
+    /// entries.
     pub(crate) fn keep_usable(
         &mut self,
         group: GroupId,
         applied: Option<LogId>,
-        alive: &BTreeSet<u64>,
+        live_blocks: &BTreeSet<u64>,
     ) -> u64 {
         let replayed = self.groups.entry(group).or_default();
         let received = std::mem::take(&mut replayed.received);
-        // The record of their install may be lost. With this mark, later starts also take in the received blocks.
-        replayed.mark.installed = Some(Place { segment: self.tail.segment.number, offset: 0 });
-        for index in alive {
+        // The install record of the received blocks may be lost. Setting `installed` makes later starts install them
+        // too.
+        replayed.metadata.installed = Some(Location { segment: self.tail.segment.number, offset: 0 });
+        for index in live_blocks {
             // A block that came with a snapshot is committed. An entry with the same index may not be.
             if let Some(slot) = received.get(index) {
                 replayed.entries.insert(*index, slot.clone());
             }
             replayed.entries.entry(*index).or_insert_with(|| {
-                self.damaged.push((group, *index, NOWHERE));
-                Slot { place: Some(NOWHERE), ..Slot::unknown() }
+                self.damaged.push((group, *index, MISSING_LOCATION));
+                Slot { location: Some(MISSING_LOCATION), ..Slot::unknown() }
             });
         }
         let next = |last: Option<LogId>| last.map_or(0, |last| last.index + 1);
         let mut last = applied;
         while let Some(slot) = replayed.entries.get(&next(last)) {
             if last.is_some_and(|last| slot.term < last.term) {
-                // The record that cut this entry off is lost.
+                // This entry was truncated, but the truncation record is lost.
                 break;
             }
             last = Some(LogId { term: slot.term, index: next(last) });
         }
-        let cut = next(replayed.mark.last).saturating_sub(next(last));
-        (replayed.mark.purged, replayed.mark.last) = (applied, last);
-        cut
+        let discarded = next(replayed.metadata.last).saturating_sub(next(last));
+        (replayed.metadata.purged, replayed.metadata.last) = (applied, last);
+        discarded
     }
 
-    /// Leaves a group out of the log.
-    pub(crate) fn forget(&mut self, group: GroupId) {
+    /// Removes a group from the replayed log.
+    pub(crate) fn remove_group(&mut self, group: GroupId) {
         self.groups.remove(&group);
     }
 }
@@ -135,14 +147,15 @@ impl Replay {
 impl Log {
     /// Makes the salvaged log the one that later starts read. Durable on return.
     pub(crate) async fn accept_salvage(&self) -> Result<(), StorageError> {
-        let listed = |segment: &mut Segment| Some((segment.id, segment.listed.take()?));
-        let unindexed: Vec<_> = self.usable()?.segments.values_mut().filter_map(listed).collect();
+        let take_pending_index = |segment: &mut Segment| Some((segment.id, segment.pending_index.take()?));
+        let unindexed: Vec<_> =
+            self.lock_if_usable()?.segments.values_mut().filter_map(take_pending_index).collect();
         for (id, records) in unindexed {
             index::write(&*self.disk, id, &records).await?;
         }
-        // The first write of a segment has the state of every group.
-        self.change(|_| Ok(Some(Queued::resume()))).await?;
-        remove_if_there(&*self.disk, DAMAGED).await?;
+        // Force the first write of the new segment, which records the metadata of every group.
+        self.change(|_| Ok(Some(QueuedRecord::noop()))).await?;
+        remove_if_exists(&*self.disk, DAMAGED).await?;
         self.disk.sync_dir("").await.map_err(io("syncing", "the data directory"))
     }
 }

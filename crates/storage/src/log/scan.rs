@@ -1,4 +1,8 @@
-//! Reading a segment from its beginning, and telling a torn tail from damage.
+//! Sequential reading of a segment, and the distinction between a torn write and damage.
+//!
+//! A *write* is the sequence of records that the writer syncs together. A write is *torn* if a crash interrupted it.
+//! Only the last write can be torn, because a write starts only after the previous one is durable. So an invalid record
+//! that is followed by a valid record of a later write is damage.
 
 use super::flipped_bit;
 use super::record::{ALIGN, BODY_BYTES_MAX, HEADER_LEN, Header, Kind, SegmentStart, record_size};
@@ -7,35 +11,35 @@ use crate::disk::{DiskFile, unreadable};
 use crate::envelope::Malformed;
 use crate::error::{StorageError, io};
 use bytes::Bytes;
-use quorate_types::probe;
+use quorate_types::simulation;
 use std::sync::Arc;
 
-/// How much is read at once: a scan must not hold a segment in memory.
+/// Bytes read at a time, so that a scan never holds a whole segment in memory.
 const CHUNK: usize = 1 << 20;
 
-/// A record and where it lies; the body only where it is needed to rebuild the log's index.
+/// A record and its offset. `body` is empty for entries, because a replay does not need their bytes.
 #[derive(Clone, Debug)]
-pub(crate) struct Scanned {
+pub(crate) struct ScannedRecord {
     pub(crate) header: Header,
     pub(crate) offset: u64,
     pub(crate) body: Bytes,
-    /// It is an entry, and its bytes are not what was written.
+    /// Whether the record is an entry whose bytes on disk are damaged.
     pub(crate) damaged: bool,
 }
 
-/// What a scan found.
+/// The result of scanning a segment.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    pub(crate) records: Vec<Scanned>,
-    /// Where the last valid record ends.
+    pub(crate) records: Vec<ScannedRecord>,
+    /// The offset at which the last valid record ends.
     pub(crate) end: u64,
     /// Number of the write that the last valid record belongs to.
     pub(crate) write: u32,
-    /// The last valid record is the last of its write.
-    pub(crate) whole: bool,
-    /// Records behind the end that are valid by themselves: leftovers of a torn write, to be blanked.
+    /// Whether the last valid record is the last record of its write.
+    pub(crate) write_complete: bool,
+    /// The offset and size of each valid record beyond `end`. These are left over from a torn write and must be zeroed.
     pub(crate) stray: Vec<(u64, u64)>,
-    /// A salvage made this scan: records may be missing, also at the head and at the end of the segment.
+    /// Whether a salvage made this scan. If so, records may be missing anywhere in the segment.
     pub(crate) salvaged: bool,
 }
 
@@ -49,27 +53,28 @@ pub(crate) enum OnDestroyed {
 }
 
 impl Scan {
-    /// What a scan of a full segment with these records finds.
-    pub(crate) fn of_full(records: Vec<Scanned>, end: u64, write: u32) -> Self {
-        Self { records, end, write, whole: true, ..Self::default() }
+    /// Returns the scan result of a sealed segment with the given records.
+    pub(crate) fn of_sealed(records: Vec<ScannedRecord>, end: u64, write: u32) -> Self {
+        Self { records, end, write, write_complete: true, ..Self::default() }
     }
 
-    /// Whether a record with this header may follow: in the same write, or in the next one.
+    /// Returns true if a record with this header may come next: it continues an incomplete write or starts the next
+    /// write.
     fn continues_with(&self, header: &Header) -> bool {
-        let same = !self.whole && header.write == self.write;
+        let same = !self.write_complete && header.write == self.write;
         same || header.write == self.write + 1
     }
 
-    fn push(&mut self, record: Scanned) {
+    fn push(&mut self, record: ScannedRecord) {
         self.write = record.header.write;
-        self.whole = record.header.last_of_write;
+        self.write_complete = record.header.last_of_write;
         self.end += record.header.size();
         self.records.push(record);
     }
 }
 
-/// Reads forward through a file without ever holding more than a chunk (or one record).
-struct Window {
+/// A buffered reader that holds at most one chunk, or one record if that is larger.
+struct SegmentReader {
     file: Arc<dyn DiskFile>,
     path: String,
     len: u64,
@@ -77,19 +82,19 @@ struct Window {
     bytes: Bytes,
 }
 
-impl Window {
+impl SegmentReader {
     async fn open(file: &Arc<dyn DiskFile>, path: &str) -> Result<Self, StorageError> {
         let len = file.size().await.map_err(io("measuring", path))?;
         let file = Arc::clone(file);
         Ok(Self { file, path: path.to_owned(), len, start: 0, bytes: Bytes::new() })
     }
 
-    /// `len` bytes from `offset`, or fewer at the end of the file.
+    /// Reads `len` bytes at `offset`, or fewer at the end of the file.
     async fn get(&mut self, offset: u64, len: usize) -> Result<Bytes, StorageError> {
         let len = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX).min(len);
-        let inside = |window: &Self| {
-            let from = usize::try_from(offset.checked_sub(window.start)?).ok()?;
-            (from.checked_add(len)? <= window.bytes.len()).then(|| window.bytes.slice(from..from + len))
+        let inside = |reader: &Self| {
+            let from = usize::try_from(offset.checked_sub(reader.start)?).ok()?;
+            (from.checked_add(len)? <= reader.bytes.len()).then(|| reader.bytes.slice(from..from + len))
         };
         if let Some(found) = inside(self) {
             return Ok(found);
@@ -100,34 +105,38 @@ impl Window {
         Ok(inside(self).unwrap_or_else(|| self.bytes.clone()))
     }
 
-    /// The header at `offset`, when there is one and the file is long enough for its record.
+    /// Returns the header at `offset` if it is valid and its record fits in the file.
     async fn header(&mut self, segment: SegmentId, offset: u64) -> Result<Option<Header>, StorageError> {
         let header = self.get(offset, HEADER_LEN).await?;
         let fits = |header: &Header| record_size(header.len) <= (self.len + ALIGN).saturating_sub(offset);
         Ok(Header::decode(segment, offset, &header).filter(fits))
     }
 
-    /// The record at `offset` with this header, when its body is what was written.
-    async fn body(&mut self, header: Header, offset: u64) -> Result<Option<Scanned>, StorageError> {
+    /// Returns the record at `offset` if its body matches `header`.
+    async fn body(&mut self, header: Header, offset: u64) -> Result<Option<ScannedRecord>, StorageError> {
         let body = self.get(offset + HEADER_LEN as u64, header.len as usize).await?;
-        if !header.fits(&body) && !probe::planted("ignore checksums") {
+        if !header.matches_body(&body) && !simulation::bug_enabled("ignore checksums") {
             return Ok(None);
         }
         // A copy, because a slice would keep the chunk in memory.
         let body = if header.kind.has_entry() { Bytes::new() } else { Bytes::copy_from_slice(&body) };
-        Ok(Some(Scanned { header, offset, body, damaged: false }))
+        Ok(Some(ScannedRecord { header, offset, body, damaged: false }))
     }
 
-    /// The record at `offset` if only one of its bits has flipped. What is on the disk stays wrong, so an entry counts as damaged: it is
-    /// written again.
-    async fn corrected(&mut self, segment: SegmentId, offset: u64) -> Result<Option<Scanned>, StorageError> {
+    /// Returns the corrected record at `offset` if only one bit has flipped. The bytes on disk stay wrong, so an entry
+    /// is marked as damaged and will be rewritten.
+    async fn corrected(
+        &mut self,
+        segment: SegmentId,
+        offset: u64,
+    ) -> Result<Option<ScannedRecord>, StorageError> {
         let bytes = self.get(offset, HEADER_LEN).await?;
         let intact = Header::decode(segment, offset, &bytes);
         let header = intact.or_else(|| flipped_bit::correct_header(segment, offset, &bytes));
         let fits = |header: &Header| record_size(header.len) <= (self.len + ALIGN).saturating_sub(offset);
         let Some(header) = header.filter(fits) else { return Ok(None) };
         let body = self.get(offset + HEADER_LEN as u64, header.len as usize).await?;
-        let body = match header.fits(&body) {
+        let body = match header.matches_body(&body) {
             true => Some(body.to_vec()),
             false if intact.is_some() => flipped_bit::correct(&body, header.body_crc),
             false => None,
@@ -135,12 +144,13 @@ impl Window {
         let damaged = header.kind.has_entry();
         let scanned = |body: Vec<u8>| {
             let body = if damaged { Bytes::new() } else { body.into() };
-            Scanned { header, offset, body, damaged }
+            ScannedRecord { header, offset, body, damaged }
         };
         Ok(body.map(scanned))
     }
 
-    /// Whether the device can read the record at `offset`. Without a valid header, only the place of the header is tried.
+    /// Returns true if the device can read the record at `offset`. Without a valid header, only the header's bytes are
+    /// tried.
     async fn is_readable(&self, offset: u64, header: Option<Header>) -> Result<bool, StorageError> {
         let len = HEADER_LEN + header.map_or(0, |header| header.len as usize);
         let read = unreadable::try_read(&*self.file, offset, len).await;
@@ -155,7 +165,7 @@ impl Window {
     ) -> Result<Option<(u64, Header)>, StorageError> {
         while offset + HEADER_LEN as u64 <= self.len {
             let chunk = self.get(offset, CHUNK).await?;
-            let Some(at) = candidate(segment, offset, &chunk) else {
+            let Some(at) = find_header(segment, offset, &chunk) else {
                 // The next chunk begins where a header could have been cut off by the end of this one.
                 offset += (chunk.len().saturating_sub(HEADER_LEN) as u64 / ALIGN + 1) * ALIGN;
                 continue;
@@ -168,77 +178,87 @@ impl Window {
         Ok(None)
     }
 
-    /// Looks for records behind a bad one at `offset`, which belongs to write `torn` or an earlier one.
-    async fn behind(&mut self, segment: SegmentId, offset: u64, torn: u32) -> Result<Behind, StorageError> {
+    /// Searches for valid records after the invalid record at `offset`, which belongs to write number `torn` or an
+    /// earlier one.
+    async fn search_after(
+        &mut self,
+        segment: SegmentId,
+        offset: u64,
+        torn: u32,
+    ) -> Result<AfterInvalid, StorageError> {
         let (mut offset, mut stray) = (offset, Vec::new());
         while let Some((at, header)) = self.next_header(segment, offset).await? {
             offset = at + ALIGN;
             if let Some(record) = self.body(header, at).await? {
-                // One of an earlier write is left of an earlier tear: a start may have blanked it, and its sync have failed.
+                // A record of an earlier write is left over from an earlier torn write. A start may have zeroed it and
+                // then failed to sync.
                 if record.header.write > torn {
-                    return Ok(Behind::Write(record.header.write));
+                    return Ok(AfterInvalid::LaterWrite(record.header.write));
                 }
                 offset = at + record.header.size();
                 stray.push((at, record.header.size()));
             }
         }
-        Ok(Behind::Nothing { stray })
+        Ok(AfterInvalid::NoLaterWrite { stray })
     }
 }
 
-/// What lies behind a bad record.
-enum Behind {
-    /// A record of this later write. It was begun after the bad record had been synced: that was whole once.
-    Write(u32),
-    /// Nothing, or leftovers of a torn write.
-    Nothing { stray: Vec<(u64, u64)> },
+/// The result of searching the file after an invalid record.
+enum AfterInvalid {
+    /// A record of the given later write. That write started after the invalid record was synced, so the record is
+    /// damaged, not torn.
+    LaterWrite(u32),
+    /// No record of a later write. `stray` lists the records that are left over from a torn write.
+    NoLaterWrite { stray: Vec<(u64, u64)> },
 }
 
-/// Reads `segment` up to the end of its records: `end`, if that is known, or else the first record of a write that was torn.
+/// Scans `segment` up to `end` if that is known, and otherwise up to the first missing or torn record.
 ///
-/// A record before the end can be damaged. When its header is whole and it is an entry, the scan notes the damage and continues: another
-/// replica may have the bytes. A record that the device cannot read is never taken for a torn one, because it may have been confirmed.
+/// If an entry with an intact header is damaged, the scan marks it and continues, because another replica may have the
+/// bytes. A record that the device cannot read is never treated as torn, because it may have been confirmed.
 ///
 /// # Errors
-/// With [`OnDestroyed::Fail`], [`StorageError::Corrupt`] when anything else is damaged: it may have been a vote, or the end of a log.
+/// With [`OnDestroyed::Fail`], [`StorageError::Corrupt`] for any other damage that cannot be corrected. The lost record
+/// may have been a vote or the end of a group's log.
 pub(crate) async fn scan(
     file: &Arc<dyn DiskFile>,
     segment: SegmentId,
     end: Option<u64>,
     on_destroyed: OnDestroyed,
 ) -> Result<Scan, StorageError> {
-    let mut window = Window::open(file, &segment.path()).await?;
-    let mut found = Scan { whole: true, ..Scan::default() };
+    let mut reader = SegmentReader::open(file, &segment.path()).await?;
+    let mut found = Scan { write_complete: true, ..Scan::default() };
     let mut newest_write = 0;
     while end.is_none_or(|end| found.end < end) {
-        let header = window.header(segment, found.end).await?.filter(|header| found.continues_with(header));
-        let whole = match header {
-            Some(header) => window.body(header, found.end).await?,
+        let header = reader.header(segment, found.end).await?.filter(|header| found.continues_with(header));
+        let intact = match header {
+            Some(header) => reader.body(header, found.end).await?,
             None => None,
         };
-        if let Some(record) = whole {
+        if let Some(record) = intact {
             found.push(record);
             continue;
         }
-        // The bad record belongs to the write after the last whole one, or to the one that was cut short.
-        let torn = if found.whole { found.write + 1 } else { found.write };
-        if end.is_none() && torn >= newest_write && window.is_readable(found.end, header).await? {
-            match window.behind(segment, found.end, torn).await? {
-                Behind::Write(write) => newest_write = write,
-                Behind::Nothing { stray } => {
+        // The invalid record starts the next write if the last one is complete. Otherwise it belongs to the incomplete
+        // write.
+        let torn = if found.write_complete { found.write + 1 } else { found.write };
+        if end.is_none() && torn >= newest_write && reader.is_readable(found.end, header).await? {
+            match reader.search_after(segment, found.end, torn).await? {
+                AfterInvalid::LaterWrite(write) => newest_write = write,
+                AfterInvalid::NoLaterWrite { stray } => {
                     found.stray = stray;
                     break;
                 }
             }
         }
         if let Some(header) = header.filter(|header| header.kind.has_entry()) {
-            found.push(Scanned { header, offset: found.end, body: Bytes::new(), damaged: true });
+            found.push(ScannedRecord { header, offset: found.end, body: Bytes::new(), damaged: true });
             continue;
         }
-        let corrected = window.corrected(segment, found.end).await?;
+        let corrected = reader.corrected(segment, found.end).await?;
         if let Some(record) = corrected.filter(|record| found.continues_with(&record.header)) {
-            probe::sometimes("flipped bit corrected");
-            tracing::warn!(path = segment.path(), offset = found.end, "a flipped bit is corrected");
+            simulation::reached("flipped bit corrected");
+            tracing::warn!(path = segment.path(), offset = found.end, "corrected a flipped bit");
             found.push(record);
             continue;
         }
@@ -246,28 +266,29 @@ pub(crate) async fn scan(
             let reason = Malformed::Checksum;
             return Err(StorageError::Corrupt { path: segment.path(), offset: found.end, reason });
         }
-        let Some((offset, header)) = window.next_header(segment, found.end + ALIGN).await? else { break };
-        tracing::warn!(path = segment.path(), from = found.end, to = offset, "destroyed records are skipped");
-        (found.end, found.write, found.whole) = (offset, header.write, false);
+        let Some((offset, header)) = reader.next_header(segment, found.end + ALIGN).await? else { break };
+        tracing::warn!(path = segment.path(), from = found.end, to = offset, "skipping destroyed records");
+        (found.end, found.write, found.write_complete) = (offset, header.write, false);
     }
     Ok(found)
 }
 
-/// What the head of a segment says of the one before; `None` when it cannot be read.
+/// Reads the header record of a segment, which describes the previous segment. Returns `None` if it is missing or
+/// damaged.
 pub(crate) async fn read_start(
     file: &Arc<dyn DiskFile>,
     segment: SegmentId,
 ) -> Result<Option<SegmentStart>, StorageError> {
-    let mut window = Window::open(file, &segment.path()).await?;
-    let Some(header) = window.header(segment, 0).await?.filter(|header| header.kind == Kind::Header) else {
+    let mut reader = SegmentReader::open(file, &segment.path()).await?;
+    let Some(header) = reader.header(segment, 0).await?.filter(|header| header.kind == Kind::Header) else {
         return Ok(None);
     };
-    let record = window.body(header, 0).await?;
+    let record = reader.body(header, 0).await?;
     Ok(record.and_then(|record| SegmentStart::decode(&record.body).ok()))
 }
 
-/// The first place in `chunk` (which begins at `offset`) where a header decodes.
-fn candidate(segment: SegmentId, offset: u64, chunk: &[u8]) -> Option<u64> {
+/// Returns the file offset of the first valid header in `chunk`, which begins at `offset`.
+fn find_header(segment: SegmentId, offset: u64, chunk: &[u8]) -> Option<u64> {
     let step = usize::try_from(ALIGN).unwrap_or(8);
     (0..chunk.len().saturating_sub(HEADER_LEN - 1)).step_by(step).find_map(|at| {
         let here = offset + at as u64;
@@ -275,28 +296,30 @@ fn candidate(segment: SegmentId, offset: u64, chunk: &[u8]) -> Option<u64> {
     })
 }
 
-/// Reads records that were found before; `None` for each that is not what was written.
+/// Reads the records at the given offsets and lengths with a single read. The result has `None` for each damaged
+/// record.
 ///
 /// # Errors
-/// Those of the disk.
+/// Fails if the read fails.
 pub(crate) async fn read_bodies(
     file: &Arc<dyn DiskFile>,
     segment: SegmentId,
-    places: &[(u64, u32)],
+    extents: &[(u64, u32)],
 ) -> Result<Vec<Option<(Header, Bytes)>>, StorageError> {
-    let (Some(first), Some(last)) = (places.first(), places.last()) else { return Ok(Vec::new()) };
-    debug_assert!(places.iter().all(|(_, len)| *len as usize <= BODY_BYTES_MAX));
+    let (Some(first), Some(last)) = (extents.first(), extents.last()) else { return Ok(Vec::new()) };
+    debug_assert!(extents.iter().all(|(_, len)| *len as usize <= BODY_BYTES_MAX));
     let len = last.0 + record_size(last.1) - first.0;
     let len = usize::try_from(len).unwrap_or(usize::MAX);
     let bytes = unreadable::read(&**file, first.0, len).await.map_err(io("reading", &segment.path()))?;
-    let mut bodies = Vec::with_capacity(places.len());
-    for (offset, _) in places {
+    let mut bodies = Vec::with_capacity(extents.len());
+    for (offset, _) in extents {
         let at = usize::try_from(offset - first.0).unwrap_or(usize::MAX).min(bytes.len());
         let record = bytes.slice(at..);
         let found = Header::decode(segment, *offset, &record).and_then(|header| {
             let body = HEADER_LEN..HEADER_LEN + header.len as usize;
             let body = (body.end <= record.len()).then(|| record.slice(body))?;
-            (header.fits(&body) || probe::planted("ignore checksums")).then_some((header, body))
+            (header.matches_body(&body) || simulation::bug_enabled("ignore checksums"))
+                .then_some((header, body))
         });
         bodies.push(found);
     }
@@ -312,7 +335,7 @@ mod tests {
 
     /// A record without a body.
     fn record(offset: u64, write: u32) -> Bytes {
-        Bytes::copy_from_slice(&Header::resume(write).encode(SEGMENT, offset))
+        Bytes::copy_from_slice(&Header::noop(write).encode(SEGMENT, offset))
     }
 
     async fn scan_of(writes: &[(u64, u32)]) -> Result<Scan, StorageError> {
@@ -326,18 +349,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn behind_the_tail_only_a_record_of_a_later_write_is_damage() {
+    async fn record_beyond_tail_is_damage_only_if_from_later_write() {
         let size = record_size(0);
-        let whole = [(0, 1), (size, 2)];
+        let complete = [(0, 1), (size, 2)];
         for (stray, is_damage) in [(1, false), (2, false), (3, false), (4, true)] {
-            let found = scan_of(&[whole[0], whole[1], (1_024, stray)]).await;
+            let found = scan_of(&[complete[0], complete[1], (1_024, stray)]).await;
             assert_eq!(found.is_err(), is_damage, "write {stray}");
             if let Ok(found) = found {
                 assert_eq!((found.end, found.stray), (2 * size, vec![(1_024, size)]), "write {stray}");
             }
         }
-        // What ended its write is not gone on with.
-        let found = scan_of(&[whole[0], whole[1], (2 * size, 2)]).await.unwrap();
+        // A record cannot continue a write that is already complete.
+        let found = scan_of(&[complete[0], complete[1], (2 * size, 2)]).await.unwrap();
         assert_eq!((found.end, found.stray), (2 * size, vec![(2 * size, size)]));
     }
 }

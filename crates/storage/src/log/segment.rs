@@ -1,23 +1,23 @@
-//! Names of the log's files.
+//! Segment IDs and the names of the files in the log directory.
 
 /// The directory of the log.
 pub(crate) const DIR: &str = "log";
 
-/// The salt has as many bits as a record's header has room for.
+/// The width of the salt field in a record header.
 const SALT_BITS: u32 = 48;
 
 /// Identifies one segment. Both parts are in the file name, which is durable before anything is written to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentId {
-    /// Counts the segments of the log, from 1.
+    /// The sequence number of the segment, starting at 1.
     pub(crate) number: u64,
-    /// Random. Each record of the segment repeats it, so neither the payload of a publisher, who cannot know it, nor what a
-    /// reused file held before is ever taken for a record.
+    /// A random value that every record header of the segment repeats. It prevents a message payload, or old data in a
+    /// reused file, from being mistaken for a record. Publishers cannot know the salt, so they cannot forge a record.
     pub(crate) salt: u64,
 }
 
 impl SegmentId {
-    /// The segment with this number, and a salt made of `random`.
+    /// Creates a segment ID whose salt is the low bits of `random`.
     pub(crate) fn new(number: u64, random: u64) -> Self {
         Self { number, salt: random & ((1 << SALT_BITS) - 1) }
     }
@@ -35,17 +35,17 @@ pub(crate) fn spare_path(number: u64) -> String {
     format!("{DIR}/spare-{number:016x}")
 }
 
-/// What a file in the log's directory is.
+/// The type of a file in the log directory, according to its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Name {
+pub(crate) enum FileKind {
     Segment(SegmentId),
     Index(u64),
     Spare,
-    /// Left by something that was cut short.
+    /// Any other file, such as the temporary file of an interrupted write.
     Stray,
 }
 
-impl Name {
+impl FileKind {
     pub(crate) fn parse(name: &str) -> Self {
         let hex = |hex: &str, len| (hex.len() == len).then(|| u64::from_str_radix(hex, 16).ok()).flatten();
         let number = |text: &str| hex(text, 16);
@@ -66,12 +66,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_come_back() {
-        let name = |path: String| Name::parse(path.strip_prefix("log/").unwrap_or_default());
+    fn file_names_round_trip() {
+        let name = |path: String| FileKind::parse(path.strip_prefix("log/").unwrap_or_default());
         let segment = SegmentId::new(77, u64::MAX);
-        assert_eq!(name(segment.path()), Name::Segment(segment));
-        assert_eq!(name(index_path(u64::MAX)), Name::Index(u64::MAX));
-        assert_eq!(name(spare_path(1)), Name::Spare);
-        assert_eq!(Name::parse("0000.seg"), Name::Stray);
+        assert_eq!(name(segment.path()), FileKind::Segment(segment));
+        assert_eq!(name(index_path(u64::MAX)), FileKind::Index(u64::MAX));
+        assert_eq!(name(spare_path(1)), FileKind::Spare);
+        assert_eq!(FileKind::parse("0000.seg"), FileKind::Stray);
     }
 }

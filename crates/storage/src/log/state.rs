@@ -1,7 +1,9 @@
-//! What the log knows, under one lock that is never held over an await.
+//! The in-memory state of the log: group indexes, segments, the write queue and the entry cache.
+//!
+//! One mutex protects all of it and is never held across an await.
 
-use super::group::{Gone, Group, Released, Slot};
-use super::record::{GroupMark, Kind, Place, record_size};
+use super::group::{GroupLog, Released, ReleasedRecord, Slot};
+use super::record::{GroupMetadata, Kind, Location, record_size};
 use super::scan::Scan;
 use super::segment::SegmentId;
 use crate::disk::DiskFile;
@@ -12,28 +14,28 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-/// Called once everything queued before it is durable, or with the error that stopped the log.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+/// A callback that is called when all records queued before it are durable, or with the error that stopped the log.
+pub type DurableCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// A record that waits to be written.
-pub(crate) struct Queued {
+/// A record in the write queue.
+pub(crate) struct QueuedRecord {
     pub(crate) kind: Kind,
     pub(crate) group: GroupId,
     pub(crate) id: LogId,
     pub(crate) block: bool,
     pub(crate) body: Bytes,
     pub(crate) body_crc: u32,
-    /// The purge point and end of the log after this record, for the kinds that set them.
-    pub(crate) mark: Option<GroupMark>,
-    /// What nobody needs once this record is durable.
+    /// The group's purge point and last log ID after this record, if its kind sets them.
+    pub(crate) metadata: Option<GroupMetadata>,
+    /// The records that become garbage once this record is durable.
     pub(crate) released: Released,
-    /// Where a carried entry lay.
-    pub(crate) from: Option<Place>,
-    /// That of the entry's slot.
-    pub(crate) ticket: u64,
+    /// The previous location of an entry that is being relocated.
+    pub(crate) from: Option<Location>,
+    /// The [`Slot::append_id`] of the entry.
+    pub(crate) append_id: u64,
 }
 
-impl Queued {
+impl QueuedRecord {
     pub(crate) fn new(kind: Kind, group: GroupId, id: LogId, body: Bytes) -> Self {
         let body_crc = crc32c::crc32c(&body);
         Self {
@@ -43,25 +45,30 @@ impl Queued {
             block: false,
             body,
             body_crc,
-            mark: None,
+            metadata: None,
             released: Vec::new(),
             from: None,
-            ticket: 0,
+            append_id: 0,
         }
     }
 
-    /// A record without content. It proves to the next start that the write before it was complete.
-    pub(crate) fn resume() -> Self {
-        Self::new(Kind::Resume, GroupId::SYSTEM, LogId::default(), Bytes::new())
+    /// Creates an empty record. It proves to the next start that the previous write was complete.
+    pub(crate) fn noop() -> Self {
+        Self::new(Kind::Noop, GroupId::SYSTEM, LogId::default(), Bytes::new())
     }
 
-    /// A record that sets the group's marks.
-    pub(crate) fn marking(kind: Kind, group: GroupId, mark: &GroupMark, released: Released) -> Self {
-        // Vote and place of the install go on as they are.
-        let mark = GroupMark { vote: None, installed: None, ..mark.clone() };
-        let body = Bytes::from(mark.encode());
-        let id = mark.last.unwrap_or_default();
-        Self { mark: Some(mark), released, ..Self::new(kind, group, id, body) }
+    /// Creates a record that sets the group's purge point and last log ID.
+    pub(crate) fn with_metadata(
+        kind: Kind,
+        group: GroupId,
+        metadata: &GroupMetadata,
+        released: Released,
+    ) -> Self {
+        // This record changes neither the vote nor the stored install location, so both are omitted.
+        let metadata = GroupMetadata { vote: None, installed: None, ..metadata.clone() };
+        let body = Bytes::from(metadata.encode());
+        let id = metadata.last.unwrap_or_default();
+        Self { metadata: Some(metadata), released, ..Self::new(kind, group, id, body) }
     }
 
     pub(crate) fn len(&self) -> u32 {
@@ -74,27 +81,27 @@ impl Queued {
 }
 
 pub(crate) enum Op {
-    Record(Queued),
-    Call(Done),
+    Record(QueuedRecord),
+    Callback(DurableCallback),
 }
 
 /// One file of the log.
 pub(crate) struct Segment {
     pub(crate) id: SegmentId,
     pub(crate) file: Arc<dyn DiskFile>,
-    /// Where the durable records end.
+    /// The offset at which the durable records end.
     pub(crate) end: u64,
-    /// Bytes of records that somebody still needs.
+    /// Bytes of records that are still needed.
     pub(crate) live_bytes: u64,
-    /// No more is written to it.
+    /// Whether the segment is full and accepts no more writes.
     pub(crate) sealed: bool,
-    /// It has a file beside it that lists its records.
+    /// Whether the segment has an index file.
     pub(crate) indexed: bool,
-    /// What the index will say, when the writer has listed it.
-    pub(crate) listed: Option<Scan>,
-    /// Some of its bytes were damaged once: what is needed moves elsewhere, and the file is not used again.
+    /// The content for the index file, if the writer collected it. Otherwise indexing has to scan the segment.
+    pub(crate) pending_index: Option<Scan>,
+    /// Whether damage was found in the segment. If so, its live entries are relocated and its file is not reused.
     pub(crate) damaged: bool,
-    /// Everything movable was carried away, and something stayed: never tried again.
+    /// Whether live bytes remained after a relocation. If so, relocation is not attempted again.
     pub(crate) stuck: bool,
 }
 
@@ -107,57 +114,58 @@ impl Segment {
             live_bytes: 0,
             sealed: false,
             indexed: false,
-            listed: None,
+            pending_index: None,
             damaged: false,
             stuck: false,
         }
     }
 }
 
-/// An emptied file, written from end to end, waiting to become a segment again.
+/// The fully written file of a retired segment, kept for reuse as a new segment.
 pub(crate) struct Spare {
     pub(crate) path: String,
     pub(crate) file: Arc<dyn DiskFile>,
 }
 
-/// How far the active segment has been written with zeros, and who is at it.
+/// The progress of pre-filling the active segment with zeros. It coordinates the writer and the maintenance task.
 #[derive(Debug, Default)]
-pub(crate) struct Prepared {
+pub(crate) struct Prefill {
+    /// The offset up to which the file has been written, with zeros or records.
     pub(crate) upto: u64,
-    /// Somebody is writing zeros from `upto` on.
-    pub(crate) claimed: bool,
-    /// The writer's records reach to here, durable or not.
+    /// Whether the maintenance task is writing zeros from `upto` on.
+    pub(crate) in_progress: bool,
+    /// The offset up to which the writer has written or is writing records.
     pub(crate) writing_to: u64,
-    /// The newest write was so large that zeros ahead are not worth their cost.
-    pub(crate) large: bool,
+    /// Whether the last write was so large that pre-filling is not worth its cost.
+    pub(crate) last_write_large: bool,
 }
 
-/// An entry, or a block that came with a snapshot, whose bytes are in memory.
-struct Remembered {
+/// An entry or received block whose bytes are cached in memory.
+struct CachedEntry {
     group: GroupId,
     index: u64,
     len: u32,
-    /// That of its slot.
-    ticket: u64,
+    /// The [`Slot::append_id`] of the entry.
+    append_id: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct State {
-    pub(crate) groups: BTreeMap<GroupId, Group>,
+    pub(crate) groups: BTreeMap<GroupId, GroupLog>,
     pub(crate) segments: BTreeMap<u64, Segment>,
     pub(crate) spares: Vec<Spare>,
-    pub(crate) prepared: Prepared,
+    pub(crate) prefill: Prefill,
     queue: VecDeque<Op>,
     queued_bytes: u64,
-    /// Entries with bytes in memory, oldest first.
-    window: VecDeque<Remembered>,
-    window_bytes: u64,
-    next_ticket: u64,
-    /// Entries that were written when a later record in the queue had already voided them: they are needed
-    /// until that one is durable, for if it is lost they count.
-    voided: BTreeMap<u64, Place>,
-    /// Entries whose records are not what was written, and where these lie.
-    pub(super) damaged: BTreeMap<(GroupId, u64), Place>,
+    /// The cached entries, oldest first.
+    cache: VecDeque<CachedEntry>,
+    cache_bytes: u64,
+    last_append_id: u64,
+    /// The locations, by append ID, of entries that were written after a later queued record had already removed them.
+    /// They stay live until that record is durable, because they are valid again if it is lost.
+    superseded: BTreeMap<u64, Location>,
+    /// The locations of the damaged entries, by group and index.
+    pub(super) damaged: BTreeMap<(GroupId, u64), Location>,
     /// The log was opened by a salvage. No file is changed or removed in the background.
     pub(crate) salvaged: bool,
     pub(crate) stopped: Option<Arc<StorageError>>,
@@ -165,8 +173,8 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Refuses when the log has stopped or is closed.
-    pub(crate) fn usable(&self) -> Result<(), StorageError> {
+    /// Fails if the log has stopped or is closed.
+    pub(crate) fn check_usable(&self) -> Result<(), StorageError> {
         match &self.stopped {
             Some(error) => Err(StorageError::Stopped(Arc::clone(error))),
             None if self.closed => Err(StorageError::Closed),
@@ -181,7 +189,7 @@ impl State {
         self.queue.push_back(op);
     }
 
-    /// Takes what is queued, in order, up to `bytes_max` but at least one.
+    /// Removes operations from the front of the queue, up to `bytes_max` bytes but at least one operation.
     pub(crate) fn dequeue(&mut self, bytes_max: usize) -> VecDeque<Op> {
         let mut bytes = 0;
         let fits = |op: &Op| {
@@ -199,89 +207,104 @@ impl State {
         taken
     }
 
-    /// Remembers that the entry's bytes are in memory.
-    pub(crate) fn remember(&mut self, group: GroupId, index: u64, len: u32, ticket: u64) {
-        self.window.push_back(Remembered { group, index, len, ticket });
-        self.window_bytes += u64::from(len);
+    /// Assigns an append ID to a new entry or received block, and registers its bytes with the cache so that they are
+    /// evicted later. Returns the slot for the group's index.
+    pub(crate) fn cache_entry(&mut self, record: &mut QueuedRecord) -> Slot {
+        self.last_append_id += 1;
+        record.append_id = self.last_append_id;
+        let (len, append_id) = (record.len(), record.append_id);
+        self.cache.push_back(CachedEntry { group: record.group, index: record.id.index, len, append_id });
+        self.cache_bytes += u64::from(len);
+        Slot {
+            term: record.id.term,
+            len,
+            crc: record.body_crc,
+            block: record.block,
+            location: None,
+            bytes: Some(record.body.clone()),
+            append_id,
+        }
     }
 
-    /// Forgets the bytes of the oldest entries beyond `max`, as far as they are durable.
+    /// Evicts the oldest entries until the cache holds at most `max` bytes. Stops at an entry that is not durable yet.
     pub(crate) fn evict(&mut self, max: u64) {
-        while self.window_bytes > max {
-            let Some(Remembered { group, index, len, ticket }) = self.window.front() else { break };
+        while self.cache_bytes > max {
+            let Some(CachedEntry { group, index, len, append_id }) = self.cache.front() else { break };
             let len = u64::from(*len);
             let group = self.groups.get_mut(group);
-            if let Some(slot) = group.and_then(|group| group.find(*index, |slot| slot.ticket == *ticket)) {
-                if slot.place.is_none() {
+            if let Some(slot) =
+                group.and_then(|group| group.find(*index, |slot| slot.append_id == *append_id))
+            {
+                if slot.location.is_none() {
                     break;
                 }
                 slot.bytes = None;
             }
-            self.window.pop_front();
-            self.window_bytes -= len;
+            self.cache.pop_front();
+            self.cache_bytes -= len;
         }
     }
 
-    pub(crate) fn hold(&mut self, place: Place, len: u32) {
-        if let Some(segment) = self.segments.get_mut(&place.segment) {
+    pub(crate) fn add_live_bytes(&mut self, location: Location, len: u32) {
+        if let Some(segment) = self.segments.get_mut(&location.segment) {
             segment.live_bytes += record_size(len);
         }
     }
 
-    pub(crate) fn ticket(&mut self) -> u64 {
-        self.next_ticket += 1;
-        self.next_ticket
-    }
-
     pub(crate) fn release(&mut self, released: Released) {
-        for gone in released {
-            let Some(place) = gone.place.or_else(|| self.voided.remove(&gone.ticket)) else { continue };
-            if let Some(segment) = self.segments.get_mut(&place.segment) {
-                segment.live_bytes = segment.live_bytes.saturating_sub(record_size(gone.len));
+        for old in released {
+            let Some(location) = old.location.or_else(|| self.superseded.remove(&old.append_id)) else {
+                continue;
+            };
+            if let Some(segment) = self.segments.get_mut(&location.segment) {
+                segment.live_bytes = segment.live_bytes.saturating_sub(record_size(old.len));
             }
         }
     }
 
-    /// Notes that `record` is durable at `place`.
-    pub(crate) fn written(&mut self, record: &mut Queued, place: Place) {
+    /// Updates the index and the live byte counts after `record` has become durable at `location`.
+    pub(crate) fn mark_durable(&mut self, record: &mut QueuedRecord, location: Location) {
         self.release(std::mem::take(&mut record.released));
         if !record.kind.has_entry() {
             return;
         }
         let (index, len, from) = (record.id.index, record.len(), record.from);
-        let is = |slot: &&mut Slot| slot.ticket == record.ticket && slot.place == from;
+        let is_same_append = |slot: &Slot| slot.append_id == record.append_id && slot.location == from;
         let group = self.groups.get_mut(&record.group);
-        let found = group.and_then(|group| group.find(index, is));
+        let found = group.and_then(|group| group.find(index, is_same_append));
         match found {
             Some(slot) => {
-                // A recovery replaces the bytes of an entry by others, of another length.
-                let gone = Gone { place: from, len: slot.len, ticket: 0 };
-                (slot.place, slot.len, slot.crc) = (Some(place), len, record.body_crc);
-                self.hold(place, len);
-                self.release(from.map(|_| gone).into_iter().collect());
+                // The length can change, because a cluster recovery replaces an entry with different bytes.
+                let old = ReleasedRecord { location: from, len: slot.len, append_id: 0 };
+                (slot.location, slot.len, slot.crc) = (Some(location), len, record.body_crc);
+                self.add_live_bytes(location, len);
+                self.release(from.map(|_| old).into_iter().collect());
             }
-            // Of a carried one the old record is still there.
-            None if record.kind == Kind::Carry || from.is_some() => {}
+            // The entry was removed during its relocation. Its old record is still counted, so the new copy is not.
+            None if record.kind == Kind::Relocated || from.is_some() => {}
             None => {
-                self.hold(place, len);
-                self.voided.insert(record.ticket, place);
+                self.add_live_bytes(location, len);
+                self.superseded.insert(record.append_id, location);
             }
         }
     }
 
-    /// The callbacks of everything that is queued, for a log that stops.
-    pub(crate) fn abandon(&mut self) -> Vec<Done> {
+    /// Empties the queue of a stopping log and returns the callbacks that were in it.
+    pub(crate) fn take_callbacks(&mut self) -> Vec<DurableCallback> {
         self.queued_bytes = 0;
         let queue = std::mem::take(&mut self.queue);
-        queue.into_iter().filter_map(|op| if let Op::Call(done) = op { Some(done) } else { None }).collect()
+        queue
+            .into_iter()
+            .filter_map(|op| if let Op::Callback(done) = op { Some(done) } else { None })
+            .collect()
     }
 
     pub(crate) fn queued_bytes(&self) -> u64 {
         self.queued_bytes
     }
 
-    pub(crate) fn window_bytes(&self) -> u64 {
-        self.window_bytes
+    pub(crate) fn cache_bytes(&self) -> u64 {
+        self.cache_bytes
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -300,14 +323,14 @@ mod tests {
 
     fn in_memory(log: &Log) -> u64 {
         let state = log.lock();
-        let slots = state.groups.values().flat_map(Group::all);
+        let slots = state.groups.values().flat_map(GroupLog::all_slots);
         slots.filter_map(|slot| slot.bytes.as_ref()).map(|bytes| bytes.len() as u64).sum()
     }
 
     #[tokio::test]
-    async fn blocks_that_come_with_a_snapshot_leave_the_memory_like_entries() {
+    async fn received_blocks_are_evicted_from_cache() {
         let disk: Arc<dyn Disk> = SimDisk::new(1).mount();
-        let options = StorageOptions { window_bytes: 8 << 10, ..StorageOptions::default() };
+        let options = StorageOptions { cache_bytes: 8 << 10, ..StorageOptions::default() };
         let mut found = replay(&disk, &options).await.unwrap();
         found.finish().unwrap();
         let log = Log::start(disk, options, found);
@@ -320,13 +343,13 @@ mod tests {
         log.change(|state| {
             let group = state.groups.entry(G).or_default();
             let released = group.install(last, &live);
-            Ok(Some(Queued::marking(Kind::Install, G, &group.mark, released)))
+            Ok(Some(QueuedRecord::with_metadata(Kind::Install, G, &group.metadata, released)))
         })
         .await
         .unwrap();
         assert!(in_memory(&log) <= 8 << 10, "{} bytes", in_memory(&log));
-        let window_bytes = log.lock().window_bytes();
-        assert_eq!(window_bytes, in_memory(&log));
+        let cache_bytes = log.lock().cache_bytes();
+        assert_eq!(cache_bytes, in_memory(&log));
         assert_eq!(log.entry(G, 77).await.unwrap().unwrap().bytes, vec![1; 1024]);
     }
 }

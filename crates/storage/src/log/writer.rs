@@ -1,14 +1,15 @@
-//! The one task that writes: everything queued for all groups, one write, one sync, then the callbacks in order.
+//! The writer task, which implements group commit. It takes the queued records of all groups, appends them with one
+//! write and one sync, and then calls the callbacks in order. When a segment is full, it starts the next one.
 
-use super::record::{GroupMark, HEADER_LEN, Header, Kind, Place, SegmentStart, put};
-use super::scan::{Scan, Scanned};
+use super::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart, put};
+use super::scan::{Scan, ScannedRecord};
 use super::segment::{DIR, SegmentId};
-use super::state::{Done, Op, Prepared, Queued, Segment};
-use super::{Log, Running};
+use super::state::{DurableCallback, Op, Prefill, QueuedRecord, Segment};
+use super::{Log, TaskGuard};
 use crate::disk::DiskFile;
 use crate::error::{StorageError, io};
 use bytes::Bytes;
-use quorate_types::probe;
+use quorate_types::simulation;
 use quorate_types::{GroupId, LogId, Parts};
 use std::collections::{BTreeMap, VecDeque};
 use std::io as std_io;
@@ -17,73 +18,73 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A bad record in the last write looks like a torn write, and is cut off. So after this much idle time the writer adds an empty
-/// write, and only damage within the last second before a crash stays unnoticed. An idle log pays one sync for it.
+/// The writer adds an empty write after this much idle time. An invalid record in the last write looks like a torn
+/// write and is discarded, so this limits unnoticed damage to the last second before a crash. It costs one sync each
+/// time the log becomes idle.
 const IDLE_WRITE_AFTER: Duration = Duration::from_secs(1);
 
-/// A buffer above this is given back after the write: an idle node is small.
+/// A write buffer larger than this is freed after the write, so that an idle node uses little memory.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
-/// Records of the present segment that are listed, for its index: some 2 MiB. One with more, of small entries that came slowly, is
-/// read again when it is full, from the disk.
-const LISTED_MAX: usize = 16 << 10;
+/// Maximum number of records (about 2 MiB of memory) that are collected for the index of the active segment. A segment
+/// with more records is scanned from disk when it is sealed.
+const INDEX_RECORDS_MAX: usize = 16 << 10;
 
-/// Where the log ends and what it says of each group there.
+/// The end of the log, and the metadata of each group as of that point.
 pub(crate) struct Tail {
     pub(crate) segment: SegmentId,
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) end: u64,
-    /// Writes so far in this segment.
+    /// The number of writes so far in this segment.
     pub(crate) write: u32,
-    /// The segment before, and where that ended.
+    /// The number and end offset of the previous segment.
     pub(crate) previous: Option<(u64, u64)>,
-    pub(crate) marks: BTreeMap<GroupId, GroupMark>,
+    pub(crate) group_metadata: BTreeMap<GroupId, GroupMetadata>,
 }
 
-/// What one write holds.
+/// The records and callbacks of one write.
 #[derive(Default)]
 struct Write {
-    records: Vec<(Queued, Place)>,
-    calls: Vec<Done>,
-    /// The header that was put last.
-    last: Option<Last>,
+    records: Vec<(QueuedRecord, Location)>,
+    callbacks: Vec<DurableCallback>,
+    last: Option<LastHeader>,
 }
 
-/// The header that was put last.
+/// The header of the last record that was added to a write.
 #[derive(Clone, Copy)]
-struct Last {
+struct LastHeader {
     header: Header,
-    /// Where it will lie in the segment.
+    /// The offset of the header in the segment.
     offset: u64,
-    /// Where it is among the small bytes.
+    /// The offset of the header in `parts.small()`.
     at: usize,
 }
 
 pub(crate) struct Writer {
     log: Arc<Log>,
     tail: Tail,
-    /// The next write: of an entry only what is smaller than a page is copied.
+    /// The buffer for the next write. Only bodies smaller than a page are copied into it.
     parts: Parts,
-    /// The records of the present segment, in order; `None` when not all of them are known.
-    listed: Option<Vec<Scanned>>,
-    /// The last write may have content: see [`IDLE_WRITE_AFTER`].
+    /// The records of the active segment in order, for its index. `None` if the list would be incomplete.
+    index_records: Option<Vec<ScannedRecord>>,
+    /// Whether the last write may contain more than empty records. See [`IDLE_WRITE_AFTER`].
     ends_with_content: bool,
 }
 
 impl Writer {
     pub(crate) fn new(log: Arc<Log>, tail: Tail) -> Self {
         let ends_with_content = tail.end > 0;
-        Self { log, tail, parts: Parts::default(), listed: None, ends_with_content }
+        Self { log, tail, parts: Parts::default(), index_records: None, ends_with_content }
     }
 
     /// Writes until the log is closed and empty, or until the first error.
     pub(crate) async fn run(mut self) {
-        let _running = Running::new(&self.log);
+        let _running = TaskGuard::new(&self.log);
         while let Some(mut ops) = self.next().await {
             if let Err(error) = self.commit(&mut ops).await {
                 let error = self.log.fail(error).await;
                 for op in ops {
-                    if let Op::Call(done) = op {
+                    if let Op::Callback(done) = op {
                         done(Err(std_io::Error::other(error.to_string())));
                     }
                 }
@@ -110,21 +111,21 @@ impl Writer {
             if !self.ends_with_content {
                 woken.await;
             } else if timeout(IDLE_WRITE_AFTER, woken).await.is_err() {
-                self.log.lock().enqueue(Op::Record(Queued::resume()));
+                self.log.lock().enqueue(Op::Record(QueuedRecord::noop()));
             }
         }
     }
 
     async fn commit(&mut self, ops: &mut VecDeque<Op>) -> Result<(), StorageError> {
         while !ops.is_empty() {
-            let mut write = self.fill(ops);
+            let mut write = self.build_write(ops);
             let result = match self.flush(&mut write).await {
                 Ok(()) => Ok(()),
-                // Word is left before anybody hears of it: the process may end at once.
+                // Record the failure before any callback reports it, because the process may then exit immediately.
                 Err(error) => Err(self.log.fail(error).await),
             };
             let failed = result.as_ref().err().map(ToString::to_string);
-            for done in write.calls {
+            for done in write.callbacks {
                 done(failed.clone().map_or(Ok(()), |error| Err(std_io::Error::other(error))));
             }
             result?;
@@ -135,12 +136,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Gathers what fits the segment.
-    fn fill(&mut self, ops: &mut VecDeque<Op>) -> Write {
+    /// Encodes the next write from as many operations as fit in the active segment.
+    fn build_write(&mut self, ops: &mut VecDeque<Op>) -> Write {
         let mut write = Write::default();
         while let Some(op) = ops.pop_front() {
             match op {
-                Op::Call(done) => write.calls.push(done),
+                Op::Callback(done) => write.callbacks.push(done),
                 Op::Record(record) => {
                     let used = self.tail.end + self.parts.len() as u64;
                     if used > 0 && used + record.size() > self.log.options.segment_bytes {
@@ -152,9 +153,9 @@ impl Writer {
                     }
                     self.put(&mut write, &record);
                     let offset = write.last.map_or(self.tail.end, |last| last.offset);
-                    let place = Place { segment: self.tail.segment.number, offset };
-                    note(&mut self.tail.marks, &record, place);
-                    write.records.push((record, place));
+                    let location = Location { segment: self.tail.segment.number, offset };
+                    update_metadata(&mut self.tail.group_metadata, &record, location);
+                    write.records.push((record, location));
                 }
             }
         }
@@ -162,17 +163,18 @@ impl Writer {
         write
     }
 
-    /// The segment's header and the state of every group: so no earlier segment is kept for a vote or a mark.
+    /// Adds the segment's header record and the metadata of every group, so that no earlier segment has to be retained
+    /// for that metadata.
     fn begin_segment(&mut self, write: &mut Write) {
         let start = SegmentStart { previous: self.tail.previous }.encode();
         let none = LogId::default();
-        self.put(write, &Queued::new(Kind::Header, GroupId::SYSTEM, none, start.into()));
-        for (group, mark) in self.tail.marks.clone() {
-            self.put(write, &Queued::new(Kind::State, group, none, mark.encode().into()));
+        self.put(write, &QueuedRecord::new(Kind::Header, GroupId::SYSTEM, none, start.into()));
+        for (group, metadata) in self.tail.group_metadata.clone() {
+            self.put(write, &QueuedRecord::new(Kind::State, group, none, metadata.encode().into()));
         }
     }
 
-    fn put(&mut self, write: &mut Write, record: &Queued) {
+    fn put(&mut self, write: &mut Write, record: &QueuedRecord) {
         let header = Header {
             kind: record.kind,
             group: record.group,
@@ -185,25 +187,27 @@ impl Writer {
         };
         let offset = self.tail.end + self.parts.len() as u64;
         let at = put(&mut self.parts, self.tail.segment, self.tail.end, &header, &record.body);
-        write.last = Some(Last { header, offset, at });
-        if self.listed.as_ref().is_some_and(|listed| listed.len() >= LISTED_MAX) {
-            self.listed = None;
+        write.last = Some(LastHeader { header, offset, at });
+        if self.index_records.as_ref().is_some_and(|index_records| index_records.len() >= INDEX_RECORDS_MAX) {
+            self.index_records = None;
         }
-        if let Some(listed) = &mut self.listed {
+        if let Some(index_records) = &mut self.index_records {
             let body = if header.kind.has_entry() { Bytes::new() } else { record.body.clone() };
-            listed.push(Scanned { header, offset, body, damaged: false });
+            index_records.push(ScannedRecord { header, offset, body, damaged: false });
         }
     }
 
-    /// Marks the last record as the write's last, so that a torn write can be told from damage.
+    /// Flags the last record of the write, so that a scan can tell a torn write from damage.
     fn end_write(&mut self, write: &Write) {
-        let Some(Last { header, offset, at }) = write.last else { return };
+        let Some(LastHeader { header, offset, at }) = write.last else { return };
         let header = Header { last_of_write: true, ..header };
-        if let Some(place) = self.parts.small().get_mut(at..at + HEADER_LEN) {
-            place.copy_from_slice(&header.encode(self.tail.segment, offset));
+        if let Some(header_bytes) = self.parts.inline().get_mut(at..at + HEADER_LEN) {
+            header_bytes.copy_from_slice(&header.encode(self.tail.segment, offset));
         }
-        if let Some(listed) = self.listed.as_mut().and_then(|listed| listed.last_mut()) {
-            listed.header = header;
+        if let Some(index_records) =
+            self.index_records.as_mut().and_then(|index_records| index_records.last_mut())
+        {
+            index_records.header = header;
         }
     }
 
@@ -213,36 +217,36 @@ impl Writer {
         }
         let bytes = self.parts.len() as u64;
         let end = self.tail.end + bytes;
-        self.claim(end).await;
-        let (parts, buffer) = std::mem::take(&mut self.parts).take();
+        self.reserve(end).await;
+        let (parts, buffer) = std::mem::take(&mut self.parts).into_parts();
         let began = Instant::now();
         self.log.counters.begin_sync(began);
-        let mut wrote = if probe::planted("skip the fsync") {
+        let mut wrote = if simulation::bug_enabled("skip the fsync") {
             self.tail.file.write_at(self.tail.end, parts.concat().into()).await
         } else {
             self.tail.file.commit_at(self.tail.end, parts).await
         };
-        if wrote.is_err() && probe::planted("go on after a failed fsync") {
+        if wrote.is_err() && simulation::bug_enabled("continue after a failed fsync") {
             wrote = self.tail.file.sync().await;
         }
         wrote.map_err(io("writing", &self.tail.segment.path()))?;
-        self.log.counters.synced(began.elapsed(), bytes);
+        self.log.counters.finish_sync(began.elapsed(), bytes);
         self.tail.end = end;
         self.tail.write += 1;
-        self.ends_with_content = write.records.iter().any(|(record, _)| record.kind != Kind::Resume);
+        self.ends_with_content = write.records.iter().any(|(record, _)| record.kind != Kind::Noop);
         self.complete(write, bytes);
         self.parts = Parts::reuse(buffer, BUFFER_BYTES_KEPT);
         Ok(())
     }
 
-    /// Waits while zeros are being written where records are about to go.
-    async fn claim(&self, end: u64) {
+    /// Reserves the segment up to `end` for records. Waits while the maintenance task is writing zeros to that range.
+    async fn reserve(&self, end: u64) {
         loop {
             let zeroed = self.log.zeroed.notified();
             {
                 let mut state = self.log.lock();
-                if !state.prepared.claimed || end <= state.prepared.upto || state.stopped.is_some() {
-                    state.prepared.writing_to = end;
+                if !state.prefill.in_progress || end <= state.prefill.upto || state.stopped.is_some() {
+                    state.prefill.writing_to = end;
                     return;
                 }
             }
@@ -251,41 +255,41 @@ impl Writer {
     }
 
     fn complete(&self, write: &mut Write, bytes: u64) {
-        // With the first write of a segment, the one before may be given back.
+        // The first write of a segment allows the previous segment to be retired.
         let mut released = self.tail.write == 1;
         let mut state = self.log.lock();
         if let Some(segment) = state.segments.get_mut(&self.tail.segment.number) {
             segment.end = self.tail.end;
         }
-        if !state.prepared.claimed {
-            state.prepared.upto = state.prepared.upto.max(self.tail.end);
+        if !state.prefill.in_progress {
+            state.prefill.upto = state.prefill.upto.max(self.tail.end);
         }
-        for (record, place) in &mut write.records {
+        for (record, location) in &mut write.records {
             released |= !record.released.is_empty() || record.from.is_some();
-            if record.kind == Kind::Carry {
-                self.log.counters.carried.fetch_add(record.size(), Ordering::Relaxed);
+            if record.kind == Kind::Relocated {
+                self.log.counters.relocated.fetch_add(record.size(), Ordering::Relaxed);
             }
-            state.written(record, *place);
+            state.mark_durable(record, *location);
         }
-        state.evict(self.log.options.window_bytes);
+        state.evict(self.log.options.cache_bytes);
         let large = bytes >= self.log.options.large_write_bytes();
-        state.prepared.large = large;
-        let ahead = state.prepared.upto.saturating_sub(self.tail.end);
+        state.prefill.last_write_large = large;
+        let ahead = state.prefill.upto.saturating_sub(self.tail.end);
         let low = !large
             && ahead < self.log.options.zero_ahead_bytes / 2
-            && state.prepared.upto < self.log.options.segment_bytes;
+            && state.prefill.upto < self.log.options.segment_bytes;
         drop(state);
         if released || low {
-            self.log.wake_keeper();
+            self.log.wake_maintenance();
         }
     }
 
-    /// Goes on in a new segment: a spare one when there is one.
+    /// Seals the active segment and starts the next one, reusing a spare file if there is one.
     async fn rotate(&mut self) -> Result<(), StorageError> {
         let next = SegmentId::new(self.tail.segment.number + 1, self.log.disk.random());
         let path = next.path();
-        // The keeper may be writing zeros behind the end of the old segment.
-        self.claim(self.tail.end.max(self.log.options.segment_bytes)).await;
+        // The maintenance task may be writing zeros past the end of the old segment.
+        self.reserve(self.tail.end.max(self.log.options.segment_bytes)).await;
         let spare = self.log.lock().spares.pop();
         let file = match spare {
             Some(spare) => {
@@ -299,43 +303,49 @@ impl Writer {
         let mut state = self.log.lock();
         if let Some(segment) = state.segments.get_mut(&self.tail.segment.number) {
             segment.sealed = true;
-            let listed = self.listed.take();
-            segment.listed = listed.map(|records| Scan::of_full(records, self.tail.end, self.tail.write));
+            let index_records = self.index_records.take();
+            segment.pending_index =
+                index_records.map(|records| Scan::of_sealed(records, self.tail.end, self.tail.write));
         }
         state.segments.insert(next.number, Segment::new(next, Arc::clone(&file)));
-        let large = state.prepared.large;
-        state.prepared = Prepared { upto, claimed: false, writing_to: 0, large };
+        let last_write_large = state.prefill.last_write_large;
+        state.prefill = Prefill { upto, in_progress: false, writing_to: 0, last_write_large };
         drop(state);
         self.tail.previous = Some((self.tail.segment.number, self.tail.end));
         self.tail.segment = next;
         self.tail.file = file;
         self.tail.end = 0;
         self.tail.write = 0;
-        self.listed = Some(Vec::new());
-        self.log.wake_keeper();
+        self.index_records = Some(Vec::new());
+        self.log.wake_maintenance();
         Ok(())
     }
 }
 
-/// Keeps what the log says of a group in step with what is written, which lags behind what is queued.
-fn note(marks: &mut BTreeMap<GroupId, GroupMark>, record: &Queued, place: Place) {
+/// Applies `record` to the group metadata as of the tail. This copy lags behind the one in the log's state, which
+/// includes queued records.
+fn update_metadata(
+    group_metadata: &mut BTreeMap<GroupId, GroupMetadata>,
+    record: &QueuedRecord,
+    location: Location,
+) {
     match record.kind {
         Kind::Remove => {
-            marks.remove(&record.group);
+            group_metadata.remove(&record.group);
             return;
         }
-        // Of no group.
-        Kind::Resume => return,
+        // An empty record belongs to no group.
+        Kind::Noop => return,
         _ => {}
     }
-    let mark = marks.entry(record.group).or_default();
-    match (&record.mark, record.kind) {
+    let metadata = group_metadata.entry(record.group).or_default();
+    match (&record.metadata, record.kind) {
         (Some(new), kind) => {
-            let installed = if kind == Kind::Install { Some(place) } else { mark.installed };
-            *mark = GroupMark { vote: mark.vote.take(), installed, ..new.clone() };
+            let installed = if kind == Kind::Install { Some(location) } else { metadata.installed };
+            *metadata = GroupMetadata { vote: metadata.vote.take(), installed, ..new.clone() };
         }
-        (None, Kind::Entry) => mark.last = Some(record.id),
-        (None, Kind::Vote) => mark.vote = Some(record.body.to_vec()),
+        (None, Kind::Entry) => metadata.last = Some(record.id),
+        (None, Kind::Vote) => metadata.vote = Some(record.body.to_vec()),
         (None, _) => {}
     }
 }

@@ -1,11 +1,12 @@
-//! The seam to the ordered rows: what can be rebuilt from the log and a snapshot file.
+//! The interface to the row store, an ordered key-value store for checkpoints. Its content can be rebuilt from the
+//! snapshot files and the log.
 
 mod keys;
 pub(crate) mod pages;
 mod sim;
 mod sled;
 
-pub(crate) use keys::{Key, parts_of, row_key, split};
+pub(crate) use keys::{Key, parse_row_key, parts_of, row_key};
 pub use sim::SimStore;
 pub use sled::SledStore;
 
@@ -13,77 +14,79 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use thiserror::Error;
 
-/// The largest value a store takes. Larger ones would become sled's blob files, which it never syncs.
+/// Maximum length of a value. sled would put larger values in blob files, which it never syncs.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
-/// The largest key a store takes.
+/// Maximum length of a key.
 pub const KEY_BYTES_MAX: usize = 4 << 10;
 
-/// Why a store cannot go on. After any but the first two the store must be treated as gone (DESIGN §5).
+/// The failure of a store operation. After [`StoreError::Broken`] or [`StoreError::Closed`], the store must not be used
+/// again.
 #[derive(Debug, Error)]
 pub enum StoreError {
-    /// A value above [`VALUE_BYTES_MAX`].
-    #[error("a value of {len} bytes is above the limit of {VALUE_BYTES_MAX}")]
+    /// A value is longer than [`VALUE_BYTES_MAX`].
+    #[error("a value of {len} bytes exceeds the limit of {VALUE_BYTES_MAX}")]
     ValueTooLarge {
-        /// Its length.
+        /// The length of the value in bytes.
         len: usize,
     },
-    /// A key above [`KEY_BYTES_MAX`].
-    #[error("a key of {len} bytes is above the limit of {KEY_BYTES_MAX}")]
+    /// A key is longer than [`KEY_BYTES_MAX`].
+    #[error("a key of {len} bytes exceeds the limit of {KEY_BYTES_MAX}")]
     KeyTooLarge {
-        /// Its length.
+        /// The length of the key in bytes.
         len: usize,
     },
-    /// The database refused, or is damaged.
+    /// The database failed or is damaged.
     #[error("the row store failed: {reason}")]
     Broken {
-        /// What the database said.
+        /// The error message of the database.
         reason: String,
     },
-    /// It failed or was closed before.
+    /// The store was closed or failed earlier.
     #[error("the row store is closed")]
     Closed,
 }
 
-/// What every call of the seam returns. Dropping it does not stop the operation.
+/// The result of a store operation. Dropping the future does not cancel the operation.
 pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 
-/// A key and its new value, or none to delete it.
+/// A key and its new value. `None` deletes the key.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// Ordered rows with atomic, durable batches.
+/// An ordered key-value store with atomic, durable batches.
 pub trait Store: Send + Sync + 'static {
-    /// The value of a key.
+    /// Returns the value of a key, or `None` if the key does not exist.
     fn get(&self, key: Vec<u8>) -> StoreFuture<Option<Vec<u8>>>;
 
-    /// Rows with `from <= key < to` in order, as many as fit `bytes_max`, and at least one when there is one.
-    /// An empty answer means that none are left.
+    /// Returns the first rows with `from <= key < to` in key order, up to a total of `bytes_max` bytes. The first row
+    /// is returned even if it is larger than that, so an empty result means that the range is empty.
     fn scan(&self, from: Vec<u8>, to: Vec<u8>, bytes_max: usize) -> StoreFuture<Vec<Pair>>;
 
-    /// Makes all changes or none. Durable when it returns; later changes of a key win over earlier ones.
+    /// Applies the changes atomically. Durable on return. If a key appears more than once, its last change wins.
     fn apply(&self, changes: Vec<Change>) -> StoreFuture<()>;
 
-    /// Bytes on disk.
+    /// Returns the size of the store on disk in bytes.
     fn size_bytes(&self) -> StoreFuture<u64>;
 
-    /// Ends the store; later calls fail.
+    /// Closes the store. Later calls fail.
     fn close(&self) -> StoreFuture<()>;
 }
 
-/// Where a store lives.
+/// Opens, creates and moves aside the store at one location.
 pub trait OpenStore: Send + Sync + 'static {
-    /// Opens it, or creates it empty.
+    /// Opens the store, or creates an empty one if none exists.
     fn open(&self) -> StoreFuture<Arc<dyn Store>>;
 
-    /// Moves the store aside, so that the next [`OpenStore::open`] creates an empty one. Copies that were set aside before stay.
+    /// Moves the store aside, so that the next [`OpenStore::open`] creates an empty one. Stores that were moved aside
+    /// earlier are kept.
     fn set_aside(&self) -> StoreFuture<()>;
 
-    /// Number of copies that were set aside and not removed yet.
+    /// Returns the number of stores that were moved aside and have not been deleted.
     fn count_aside(&self) -> StoreFuture<usize>;
 
-    /// Deletes all copies that were set aside.
+    /// Deletes all stores that were moved aside.
     fn remove_aside(&self) -> StoreFuture<()>;
 }
 
@@ -91,8 +94,8 @@ fn broken(error: impl std::fmt::Display) -> StoreError {
     StoreError::Broken { reason: error.to_string() }
 }
 
-/// Refuses what no store takes.
-fn check(changes: &[Change]) -> Result<(), StoreError> {
+/// Rejects oversized keys and values.
+fn check_sizes(changes: &[Change]) -> Result<(), StoreError> {
     for (key, value) in changes {
         if key.len() > KEY_BYTES_MAX {
             return Err(StoreError::KeyTooLarge { len: key.len() });

@@ -1,30 +1,31 @@
-//! Ordered rows in a tree of sled, many to a value.
+//! An ordered map on top of a sled tree that packs adjacent rows into one sled value, called a *page*.
 //!
-//! For each value that changes sled copies the node that holds it, and now and then writes that node anew, however small the value
-//! is: that takes 20 µs of CPU and writes a kilobyte for a row of 100 bytes. So neighbours share a value, which is called a page here.
+//! For every changed value, however small, sled copies the node that holds it and occasionally rewrites that node. For
+//! a row of 100 bytes this costs 20 µs of CPU time and a kilobyte of writes. The rows of a page share that cost.
 
 use super::{Change, Pair, StoreError, broken};
 use crate::envelope::{Encoder, Malformed, unseal};
 use std::collections::BTreeMap;
 
-/// Format of a page.
+/// The format version of a page.
 const VERSION: u8 = 1;
-/// Keys and values of one page; one with more is cut. Larger ones are written again for less, smaller ones more often.
+/// A page is split when its keys and values exceed this size. With larger pages, a small change rewrites more bytes.
+/// With smaller pages, a batch writes more sled values.
 const PAGE_BYTES: usize = 1 << 10;
 
-/// First byte of a page's name, before the last key that may be in it.
+/// The first byte of a page's name (its sled key). The rest of the name is the largest row key that the page may hold.
 const UP_TO: u8 = 0;
-/// Name of the page behind all others, which takes every key.
+/// The name of the last page. It sorts after all other names, so that page has no upper bound.
 const LAST: &[u8] = &[1];
 
-/// Rows by key.
+/// The rows of one page, by key.
 pub(crate) type Page = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A page has the rows up to its name and behind the name of the one before: the first page whose name is not before that of a key
-/// has the key, or nobody does.
+/// A sled tree of pages. Each page holds the keys after the previous page's bound, up to and including its own. So a
+/// key can only be in the first page whose bound is not less than the key.
 pub(super) struct Pages(sled::Tree);
 
-/// Pages to write, all or none of them.
+/// Page writes that are applied atomically.
 #[derive(Default)]
 struct Batch {
     pages: sled::Batch,
@@ -41,8 +42,11 @@ impl Pages {
         Ok(page.remove(key))
     }
 
-    /// All rows from a key on, in order. Of what is changed meanwhile both the old and the new may come.
-    pub(super) fn from<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = Result<Pair, StoreError>> + use<'a> {
+    /// Iterates over the rows from `key` on, in key order. Concurrent changes may or may not be visible.
+    pub(super) fn iter_from<'a>(
+        &self,
+        key: &'a [u8],
+    ) -> impl Iterator<Item = Result<Pair, StoreError>> + use<'a> {
         let pages = self.0.range(name_up_to(key)..);
         let rows = pages.flat_map(|page| match page.map_err(broken).and_then(|(_, page)| rows_of(&page)) {
             Ok(rows) => rows.into_iter().map(Ok).collect(),
@@ -51,7 +55,8 @@ impl Pages {
         rows.skip_while(move |row| row.as_ref().is_ok_and(|(at, _)| at.as_slice() < key))
     }
 
-    /// Makes all changes or none, of which later ones win. Not durable yet. Answers how many pages were written.
+    /// Applies the changes atomically, without syncing. The last change of a key wins. Returns the number of pages
+    /// written.
     pub(super) fn apply(&self, changes: Vec<Change>) -> Result<usize, StoreError> {
         let mut changes = changes.into_iter().collect::<BTreeMap<_, _>>().into_iter().peekable();
         let mut batch = Batch::default();
@@ -78,7 +83,7 @@ impl Pages {
         Ok(count)
     }
 
-    /// The page that a key belongs to, by its name. It need not be there.
+    /// Returns the name and the rows of the page that would hold `key`. The page may not exist yet.
     fn page_of(&self, key: &[u8]) -> Result<(Vec<u8>, Page), StoreError> {
         match self.0.range(name_up_to(key)..).next().transpose().map_err(broken)? {
             Some((name, page)) => Ok((name.to_vec(), rows_of(&page)?)),
@@ -88,7 +93,8 @@ impl Pages {
 }
 
 impl Batch {
-    /// Writes a page, which is cut in much the same parts where it has become too large, and removed where it is empty.
+    /// Adds the write of a page to the batch. An oversized page is split into similar sizes, and an empty page is
+    /// deleted.
     fn put(&mut self, name: Vec<u8>, page: &Page) {
         if page.is_empty() {
             self.pages.remove(name);
@@ -101,7 +107,7 @@ impl Batch {
         let mut rows = page.iter().peekable();
         while rows.peek().is_some() {
             let (mut part, mut filled) = (Vec::new(), 0);
-            // A large row gets a page to itself: what is beside it would be written with it.
+            // A large row gets its own page. Otherwise it would be rewritten whenever a neighbour changes.
             let fits = |row, filled| filled == 0 || (filled < each && filled + bytes_of(row) <= PAGE_BYTES);
             while let Some(row) = rows.next_if(|row| fits(*row, filled)) {
                 filled += bytes_of(row);
@@ -122,10 +128,10 @@ fn name_up_to(key: &[u8]) -> Vec<u8> {
 }
 
 fn rows_of(page: &[u8]) -> Result<Page, StoreError> {
-    decode(page).map_err(|error| broken(format!("a page of rows: {error}")))
+    decode(page).map_err(|error| broken(format!("cannot decode a page of rows: {error}")))
 }
 
-/// Keys are stored without what they share with the one before.
+/// Encodes a page. Each key is stored without the prefix that it shares with the previous key.
 pub(crate) fn encode<'a>(rows: impl IntoIterator<Item = (&'a Vec<u8>, &'a Vec<u8>)>) -> Vec<u8> {
     let (mut page, mut before) = (Encoder::new(VERSION), &[][..]);
     for (key, value) in rows {
@@ -157,7 +163,7 @@ mod tests {
         Pages::new(sled::Config::new().temporary(true).open().unwrap().open_tree("rows").unwrap())
     }
 
-    /// Few enough that they meet again; some begin like others.
+    /// Generates keys from a small set, so that keys repeat and share prefixes.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         prop::collection::vec(prop_oneof![Just(0), Just(1), Just(u8::MAX)], 0..6)
     }
@@ -171,7 +177,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_a_map_does(
+        fn pages_behave_like_a_map(
             batches in prop::collection::vec(prop::collection::vec(change(), 0..60), 1..12),
             from in key(),
         ) {
@@ -184,18 +190,18 @@ mod tests {
                     }
                 }
                 pages.apply(batch).unwrap();
-                let all: Vec<Pair> = pages.from(&[]).map(Result::unwrap).collect();
+                let all: Vec<Pair> = pages.iter_from(&[]).map(Result::unwrap).collect();
                 prop_assert_eq!(all, expected.clone().into_iter().collect::<Vec<_>>());
             }
-            let rest: Vec<Pair> = pages.from(&from).map(Result::unwrap).collect();
+            let rest: Vec<Pair> = pages.iter_from(&from).map(Result::unwrap).collect();
             prop_assert_eq!(rest, expected.range(from.clone()..).map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<_>>());
             prop_assert_eq!(pages.get(&from).unwrap(), expected.get(&from).cloned());
         }
 
         #[test]
-        fn garbage_is_refused_without_a_panic(garbage: Vec<u8>) {
+        fn garbage_is_rejected_without_panic(garbage: Vec<u8>) {
             prop_assert!(decode(&garbage).is_err());
-            // Past the checksum too.
+            // Arbitrary content with a valid checksum must not cause a panic either.
             let inside = garbage.iter().fold(Encoder::new(VERSION), |page, byte| page.u8(*byte));
             let _ = decode(&inside.seal());
         }
@@ -213,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_share_pages_and_nothing_is_written_for_what_stays_as_it_is() {
+    fn adjacent_rows_share_pages_and_unchanged_pages_are_not_written() {
         let pages = open();
         let rows = |value: Option<u8>| -> Vec<Change> {
             (0..1_000_u32).map(|n| (n.to_be_bytes().to_vec(), value.map(|v| vec![v; 60]))).collect()
@@ -222,7 +228,7 @@ mod tests {
         assert!((60..70).contains(&written), "{written} pages for 1,000 rows of 64 bytes");
         assert_eq!(pages.apply(rows(Some(1))).unwrap(), 0);
         assert_eq!(pages.apply(rows(None)).unwrap(), written);
-        assert_eq!(pages.apply(rows(None)).unwrap(), 0, "they are gone");
+        assert_eq!(pages.apply(rows(None)).unwrap(), 0, "deleting missing rows must write nothing");
         assert!(pages.0.is_empty());
     }
 }

@@ -1,15 +1,16 @@
-//! The simulated row store: atomic, durable when it says so, and gone when it is told to break.
+//! The simulated row store: an in-memory map with atomic batches, simulated crashes and injected failures.
 
-use super::{Change, OpenStore, Pair, Store, StoreError, StoreFuture, check};
+use super::{Change, OpenStore, Pair, Store, StoreError, StoreFuture, check_sizes};
 use crate::disk::Rng;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A machine's row store as a test holds it. A node gets a [`SimStore::mount`]; a [`SimStore::crash`] kills
-/// every earlier one.
+/// A test's handle to a simulated row store. A node uses the store through [`SimStore::mount`]. [`SimStore::crash`]
+/// invalidates all earlier mounts.
 #[derive(Clone)]
 pub struct SimStore {
     state: Arc<Mutex<State>>,
@@ -17,29 +18,29 @@ pub struct SimStore {
 
 struct State {
     rows: Rows,
-    /// Batches that were begun and not answered: a power cut keeps each whole or not at all.
-    begun: BTreeMap<u64, Vec<Change>>,
+    /// Batches that have started but not completed. A crash either applies or discards each of them completely.
+    in_flight: BTreeMap<u64, Vec<Change>>,
     next_batch: u64,
     rng: Rng,
-    life: u64,
+    epoch: u64,
     broken: bool,
     applies_left: Option<u64>,
     latency_max: Duration,
-    /// Copies that were set aside and not removed.
+    /// Number of stores that were moved aside and have not been deleted.
     aside: usize,
     times_set_aside: u64,
 }
 
 impl SimStore {
-    /// An empty store without faults or latency.
+    /// Creates an empty store without faults or latency.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let state = State {
             rows: Rows::new(),
-            begun: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             next_batch: 0,
             rng: Rng::new(seed),
-            life: 0,
+            epoch: 0,
             broken: false,
             applies_left: None,
             latency_max: Duration::ZERO,
@@ -53,59 +54,61 @@ impl SimStore {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The store as the next life of the node sees it.
+    /// Returns the [`OpenStore`] for a node process. It is valid until the next crash.
     #[must_use]
     pub fn mount(&self) -> Arc<dyn OpenStore> {
-        Arc::new(Mount { state: Arc::clone(&self.state), life: self.lock().life })
+        Arc::new(Mount { store: self.clone(), epoch: self.lock().epoch })
     }
 
-    /// Cuts the power: a batch that was not answered is there or not, drawn from the seed; every mount is dead.
+    /// Simulates a power cut and invalidates all mounts. Each batch in flight is applied or lost, depending on the
+    /// seed.
     pub fn crash(&self) {
         let mut state = self.lock();
-        for (_, changes) in std::mem::take(&mut state.begun) {
+        for (_, changes) in std::mem::take(&mut state.in_flight) {
             if state.rng.one_in(2) {
-                state.change(changes);
+                state.apply_changes(changes);
             }
         }
-        state.life += 1;
+        state.epoch += 1;
         state.applies_left = None;
     }
 
-    /// Replaces the store by an empty one; every mount is dead.
+    /// Replaces the store with an empty one and invalidates all mounts.
     pub fn wipe(&self) {
         let mut state = self.lock();
         state.rows.clear();
-        state.begun.clear();
+        state.in_flight.clear();
         state.broken = false;
         state.aside = 0;
-        state.life += 1;
+        state.epoch += 1;
         state.applies_left = None;
     }
 
-    /// Damages the store: nothing can be read or opened until it was set aside.
+    /// Damages the store: every open, read and write fails until the store is moved aside.
     pub fn damage(&self) {
         self.lock().broken = true;
     }
 
-    /// Flips a bit in the value of the first row whose key starts with `prefix`. Says whether there was one.
+    /// Flips a bit in the first non-empty value whose key starts with `prefix`. Returns false if there is no such
+    /// value.
     pub fn flip_bit(&self, prefix: &[u8]) -> bool {
         let mut state = self.lock();
         let found = state.rows.iter_mut().find(|(key, value)| key.starts_with(prefix) && !value.is_empty());
         found.and_then(|(_, value)| value.first_mut()).map(|byte| *byte ^= 1).is_some()
     }
 
-    /// Lets `applies` more batches succeed and fails the one after them, as a full disk does; the store is
-    /// damaged from then on.
+    /// Lets `applies` more batches succeed and fails the next one, as a full disk would. The store is damaged from then
+    /// on.
     pub fn fail_apply_after(&self, applies: u64) {
         self.lock().applies_left = Some(applies);
     }
 
-    /// Makes every call take a drawn time of at most `max`.
+    /// Gives every call a random latency of at most `max`.
     pub fn set_latency(&self, max: Duration) {
         self.lock().latency_max = max;
     }
 
-    /// How often a damaged store was set aside.
+    /// Returns how many times the store was moved aside.
     #[must_use]
     pub fn times_set_aside(&self) -> u64 {
         self.lock().times_set_aside
@@ -113,7 +116,11 @@ impl SimStore {
 }
 
 impl State {
-    fn change(&mut self, changes: Vec<Change>) {
+    fn draw_latency(&mut self) -> Duration {
+        self.rng.duration_below(self.latency_max)
+    }
+
+    fn apply_changes(&mut self, changes: Vec<Change>) {
         for (key, value) in changes {
             match value {
                 Some(value) => self.rows.insert(key, value),
@@ -122,8 +129,8 @@ impl State {
         }
     }
 
-    fn usable(&self, life: u64) -> Result<(), StoreError> {
-        if life != self.life {
+    fn check_usable(&self, epoch: u64) -> Result<(), StoreError> {
+        if epoch != self.epoch {
             return Err(StoreError::Closed);
         }
         if self.broken { Err(StoreError::Broken { reason: "simulated damage".to_owned() }) } else { Ok(()) }
@@ -139,24 +146,20 @@ impl State {
             None => {}
         }
         self.next_batch += 1;
-        self.begun.insert(self.next_batch, changes);
+        self.in_flight.insert(self.next_batch, changes);
         Ok(self.next_batch)
     }
 }
 
 #[derive(Clone)]
 struct Mount {
-    state: Arc<Mutex<State>>,
-    life: u64,
+    store: SimStore,
+    epoch: u64,
 }
 
 impl Mount {
     async fn pause(&self) {
-        let latency = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-            let max = u64::try_from(state.latency_max.as_micros()).unwrap_or(u64::MAX);
-            if max == 0 { Duration::ZERO } else { Duration::from_micros(state.rng.below(max)) }
-        };
+        let latency = self.store.lock().draw_latency();
         if latency.is_zero() {
             tokio::task::yield_now().await;
         } else {
@@ -172,14 +175,34 @@ impl Mount {
         let mount = self.clone();
         Box::pin(async move {
             mount.pause().await;
-            let mut state = mount.state.lock().unwrap_or_else(PoisonError::into_inner);
-            state.usable(mount.life)?;
+            let mut state = mount.store.lock();
+            state.check_usable(mount.epoch)?;
             call(&mut state)
         })
     }
 }
 
-impl Store for Mount {
+/// A store that was opened through a mount.
+struct Opened {
+    mount: Mount,
+    closed: AtomicBool,
+}
+
+impl Opened {
+    /// Rejects a call that is made after the store was closed. As in production, earlier calls still complete.
+    fn if_open<T: Send + 'static>(&self, call: StoreFuture<T>) -> StoreFuture<T> {
+        if self.closed.load(Ordering::Relaxed) { Box::pin(async { Err(StoreError::Closed) }) } else { call }
+    }
+
+    fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
+    ) -> StoreFuture<T> {
+        self.if_open(self.mount.call(call))
+    }
+}
+
+impl Store for Opened {
     fn get(&self, key: Vec<u8>) -> StoreFuture<Option<Vec<u8>>> {
         self.call(move |state| Ok(state.rows.get(&key).cloned()))
     }
@@ -202,19 +225,18 @@ impl Store for Mount {
     }
 
     fn apply(&self, changes: Vec<Change>) -> StoreFuture<()> {
-        let (begin, finish, mount) = (self.clone(), self.clone(), self.clone());
-        Box::pin(async move {
-            check(&changes)?;
-            let batch = begin.call(move |state| state.begin(changes)).await?;
+        let mount = self.mount.clone();
+        self.if_open(Box::pin(async move {
+            check_sizes(&changes)?;
+            let batch = mount.call(move |state| state.begin(changes)).await?;
             mount.pause().await;
-            finish
-                .call(move |state| {
-                    let changes = state.begun.remove(&batch).unwrap_or_default();
-                    state.change(changes);
-                    Ok(())
-                })
-                .await
-        })
+            let finish = move |state: &mut State| {
+                let changes = state.in_flight.remove(&batch).unwrap_or_default();
+                state.apply_changes(changes);
+                Ok(())
+            };
+            mount.call(finish).await
+        }))
     }
 
     fn size_bytes(&self) -> StoreFuture<u64> {
@@ -222,26 +244,27 @@ impl Store for Mount {
     }
 
     fn close(&self) -> StoreFuture<()> {
+        self.closed.store(true, Ordering::Relaxed);
         Box::pin(async { Ok(()) })
     }
 }
 
 impl OpenStore for Mount {
     fn open(&self) -> StoreFuture<Arc<dyn Store>> {
-        let mount = self.clone();
-        self.call(|_| Ok(Arc::new(mount) as Arc<dyn Store>))
+        let opened = Opened { mount: self.clone(), closed: AtomicBool::new(false) };
+        self.call(|_| Ok(Arc::new(opened) as Arc<dyn Store>))
     }
 
     fn set_aside(&self) -> StoreFuture<()> {
         let mount = self.clone();
         Box::pin(async move {
             mount.pause().await;
-            let mut state = mount.state.lock().unwrap_or_else(PoisonError::into_inner);
-            if mount.life != state.life {
+            let mut state = mount.store.lock();
+            if mount.epoch != state.epoch {
                 return Err(StoreError::Closed);
             }
             state.rows.clear();
-            state.begun.clear();
+            state.in_flight.clear();
             state.broken = false;
             state.applies_left = None;
             state.aside += 1;
@@ -251,12 +274,12 @@ impl OpenStore for Mount {
     }
 
     fn count_aside(&self) -> StoreFuture<usize> {
-        let count = self.state.lock().unwrap_or_else(PoisonError::into_inner).aside;
+        let count = self.store.lock().aside;
         Box::pin(async move { Ok(count) })
     }
 
     fn remove_aside(&self) -> StoreFuture<()> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).aside = 0;
+        self.store.lock().aside = 0;
         Box::pin(async { Ok(()) })
     }
 }

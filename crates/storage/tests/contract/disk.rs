@@ -1,20 +1,22 @@
-use crate::support::Machine;
+//! The contract of `Disk` and `DiskFile`.
+
+use crate::support::Host;
 use bytes::Bytes;
 use std::io::ErrorKind;
 
 crate::on_both!(
     bytes_are_read_where_they_were_written,
-    more_parts_than_one_call_takes_are_written_in_order,
-    commits_of_any_size_go_on_from_each_other,
-    names_come_and_go,
+    commit_with_many_parts_is_written_in_order,
+    consecutive_commits_of_any_size_are_contiguous,
+    files_can_be_created_renamed_and_removed,
     a_missing_file_is_not_found,
     a_directory_moves_with_its_files,
     truncating_cuts_and_extends_with_zeros,
     free_space_is_reported,
 );
 
-async fn bytes_are_read_where_they_were_written(machine: Machine) {
-    let (disk, _) = machine.mount();
+async fn bytes_are_read_where_they_were_written(host: Host) {
+    let (disk, _) = host.mount();
     let file = disk.open("f", true).await.unwrap();
     file.write_at(10, Bytes::from_static(b"hello")).await.unwrap();
     file.write_at(0, Bytes::from_static(b"ab")).await.unwrap();
@@ -26,8 +28,8 @@ async fn bytes_are_read_where_they_were_written(machine: Machine) {
     file.sync().await.unwrap();
 }
 
-async fn more_parts_than_one_call_takes_are_written_in_order(machine: Machine) {
-    let (disk, _) = machine.mount();
+async fn commit_with_many_parts_is_written_in_order(host: Host) {
+    let (disk, _) = host.mount();
     let file = disk.open("f", true).await.unwrap();
     let parts: Vec<Bytes> =
         (0..5_000_u32).map(|n| Bytes::from(n.to_le_bytes().repeat(n as usize % 3))).collect();
@@ -37,13 +39,13 @@ async fn more_parts_than_one_call_takes_are_written_in_order(machine: Machine) {
     assert_eq!(read, written);
 }
 
-/// Small ones and large ones are written in different ways, each of which takes over the page where the one before ended.
-async fn commits_of_any_size_go_on_from_each_other(machine: Machine) {
+/// Small and large commits use different code paths. Each must preserve the page in which the previous commit ended.
+async fn consecutive_commits_of_any_size_are_contiguous(host: Host) {
     const PAGE: usize = 4096;
-    let (disk, _) = machine.mount();
+    let (disk, _) = host.mount();
     let mut expected = vec![7; 3 * PAGE + 1_000];
     let mut file = disk.open("f", true).await.unwrap();
-    // Old bytes are there already, as in a file that is used again.
+    // Fill the file with old bytes, as in a reused segment.
     file.write_at(0, vec![7; 1 << 20].into()).await.unwrap();
     let sizes = [1, 300, 511, 1, 4_000, 70_000, 5, 0, 32_768, 32_769, 100_000, 9, 8_192, 33_000, 2];
     for (n, size) in (1_u8..).zip(sizes) {
@@ -65,8 +67,8 @@ async fn commits_of_any_size_go_on_from_each_other(machine: Machine) {
     }
 }
 
-async fn names_come_and_go(machine: Machine) {
-    let (disk, _) = machine.mount();
+async fn files_can_be_created_renamed_and_removed(host: Host) {
+    let (disk, _) = host.mount();
     disk.create_dir("a/b").await.unwrap();
     disk.create_dir("a").await.unwrap();
     for name in ["a/two", "a/one"] {
@@ -80,8 +82,8 @@ async fn names_come_and_go(machine: Machine) {
     assert_eq!(disk.list("a").await.unwrap(), ["b"]);
 }
 
-async fn a_missing_file_is_not_found(machine: Machine) {
-    let (disk, _) = machine.mount();
+async fn a_missing_file_is_not_found(host: Host) {
+    let (disk, _) = host.mount();
     let not_found = |error: std::io::Error| assert_eq!(error.kind(), ErrorKind::NotFound);
     not_found(disk.open("none", false).await.map(|_| ()).unwrap_err());
     not_found(disk.open("none/f", true).await.map(|_| ()).unwrap_err());
@@ -90,8 +92,8 @@ async fn a_missing_file_is_not_found(machine: Machine) {
     not_found(disk.list("none").await.unwrap_err());
 }
 
-async fn a_directory_moves_with_its_files(machine: Machine) {
-    let (disk, _) = machine.mount();
+async fn a_directory_moves_with_its_files(host: Host) {
+    let (disk, _) = host.mount();
     disk.create_dir("from/in").await.unwrap();
     let file = disk.open("from/in/f", true).await.unwrap();
     file.write_at(0, Bytes::from_static(b"x")).await.unwrap();
@@ -102,8 +104,8 @@ async fn a_directory_moves_with_its_files(machine: Machine) {
     assert!(disk.list("from").await.is_err());
 }
 
-async fn truncating_cuts_and_extends_with_zeros(machine: Machine) {
-    let (disk, _) = machine.mount();
+async fn truncating_cuts_and_extends_with_zeros(host: Host) {
+    let (disk, _) = host.mount();
     let file = disk.open("f", true).await.unwrap();
     file.write_at(0, Bytes::from_static(b"hello")).await.unwrap();
     file.truncate(2).await.unwrap();
@@ -111,13 +113,13 @@ async fn truncating_cuts_and_extends_with_zeros(machine: Machine) {
     assert_eq!(&file.read_at(0, 9).await.unwrap()[..], b"he\0\0");
 }
 
-async fn free_space_is_reported(machine: Machine) {
-    let (disk, _) = machine.mount();
+async fn free_space_is_reported(host: Host) {
+    let (disk, _) = host.mount();
     assert!(disk.free_bytes().await.unwrap() > 0);
 }
 
 #[test]
-fn a_data_directory_has_one_process() {
+fn data_directory_cannot_be_opened_twice() {
     let directory = tempfile::tempdir().unwrap();
     let first = quorate_storage::OsDisk::open(directory.path()).unwrap();
     let second = quorate_storage::OsDisk::open(directory.path()).map(|_| ()).unwrap_err();

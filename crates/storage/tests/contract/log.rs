@@ -1,4 +1,6 @@
-use crate::support::{GROUP, Machine, all, append, appending, block, body, entry, id, small};
+//! The contract of the log: appends, reads, votes, truncation, purging and the removal of groups.
+
+use crate::support::{GROUP, Host, append, block, body, entry, id, read_all, small_options, start_append};
 use bytes::Bytes;
 use quorate_storage::{Checkpoint, Record, StorageError};
 use quorate_types::GroupId;
@@ -6,47 +8,47 @@ use std::sync::{Arc, Mutex};
 
 crate::on_both!(
     entries_can_be_read_when_append_returns,
-    a_small_entry_holds_only_itself,
-    confirmed_entries_are_there_after_a_restart,
-    callbacks_come_in_order,
+    small_entry_does_not_pin_its_source_buffer,
+    confirmed_entries_survive_restart,
+    callbacks_are_called_in_order,
     the_newest_vote_survives,
-    an_entry_that_does_not_follow_is_refused,
-    truncated_entries_stay_away,
+    append_with_index_gap_is_refused,
+    truncation_survives_restart,
     truncating_beyond_the_end_does_nothing,
-    purged_entries_stay_away,
-    a_purge_beyond_the_end_moves_it,
+    purge_survives_restart,
+    purge_beyond_end_advances_last_log_id,
     reads_are_bounded_by_bytes,
-    entries_beyond_the_window_are_read_from_the_file,
+    evicted_entries_are_read_from_disk,
     an_entry_larger_than_a_segment_is_kept,
     an_oversized_entry_is_refused,
-    groups_do_not_see_each_other,
-    a_removed_group_is_gone_for_good,
-    a_snapshot_of_an_unknown_group_is_gone_after_a_restart,
-    a_closed_storage_refuses,
+    group_logs_are_isolated,
+    removed_group_retains_only_vote_and_last_log_id,
+    snapshot_of_unknown_group_is_deleted_at_restart,
+    closed_storage_rejects_calls,
 );
 
-async fn entries_can_be_read_when_append_returns(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn entries_can_be_read_when_append_returns(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
-    let done = appending(&group, vec![entry(1, 0, 50), entry(1, 1, 60)]);
+    let done = start_append(&group, vec![entry(1, 0, 50), entry(1, 1, 60)]);
     assert_eq!(group.read(0, 2, 1000).await.unwrap(), [entry(1, 0, 50), entry(1, 1, 60)]);
     assert_eq!(group.last(), Some(id(1, 1)));
     done.await.unwrap().unwrap();
     assert!(storage.stats().syncs > 0);
 }
 
-async fn a_small_entry_holds_only_itself(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn small_entry_does_not_pin_its_source_buffer(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     let frame = Bytes::from(vec![7; 1 << 20]);
     let part = |index: u64| Record { bytes: frame.slice(100..200), ..entry(1, index, 0) };
     append(&group, (0..10).map(part).collect()).await.unwrap();
     assert_eq!(group.read(0, 1, 1_000).await.unwrap()[0].bytes, frame.slice(100..200));
-    assert!(frame.is_unique(), "the frame is free to be dropped");
+    assert!(frame.is_unique(), "the log must not keep a reference to the frame");
 }
 
-async fn confirmed_entries_are_there_after_a_restart(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn confirmed_entries_survive_restart(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     let entries: Vec<_> = (0..300).map(|index| entry(1 + index / 100, index, 200)).collect();
     for records in entries.chunks(7) {
@@ -55,16 +57,16 @@ async fn confirmed_entries_are_there_after_a_restart(machine: Machine) {
     let mut storage = storage;
     drop(group);
     for _ in 0..3 {
-        storage = machine.restart(storage, &small()).await;
+        storage = host.restart(storage, &small_options()).await;
         assert_eq!(storage.groups(), [GROUP]);
         let group = storage.group(GROUP);
-        assert_eq!(all(&group).await, entries);
+        assert_eq!(read_all(&group).await, entries);
         assert_eq!(group.last(), Some(id(3, 299)));
     }
 }
 
-async fn callbacks_come_in_order(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn callbacks_are_called_in_order(host: Host) {
+    let storage = host.start(&small_options()).await;
     let order = Arc::new(Mutex::new(Vec::new()));
     for index in 0..200 {
         for number in 0..3 {
@@ -82,26 +84,26 @@ async fn callbacks_come_in_order(machine: Machine) {
     assert_eq!(*order, expected);
 }
 
-async fn the_newest_vote_survives(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn the_newest_vote_survives(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     assert_eq!(group.vote(), None);
     for vote in 0..5_u8 {
         group.save_vote(vec![vote; 20]).await.unwrap();
         assert_eq!(group.vote(), Some(vec![vote; 20]));
     }
-    // Enough for several segments: the vote must not be lost with the first.
+    // Fill several segments. The vote must survive the retirement of the first one.
     let other = storage.group(GroupId::new(8));
     for index in 0..300 {
         append(&other, vec![entry(1, index, 300)]).await.unwrap();
     }
     other.purge(id(1, 299)).await.unwrap();
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     assert_eq!(storage.group(GROUP).vote(), Some(vec![4; 20]));
 }
 
-async fn an_entry_that_does_not_follow_is_refused(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn append_with_index_gap_is_refused(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     append(&group, vec![entry(1, 0, 10)]).await.unwrap();
     let refused = group.append(vec![entry(1, 1, 10), entry(1, 3, 10)], Box::new(|_| ())).unwrap_err();
@@ -111,27 +113,27 @@ async fn an_entry_that_does_not_follow_is_refused(machine: Machine) {
     append(&group, vec![entry(1, 1, 10)]).await.unwrap();
 }
 
-async fn truncated_entries_stay_away(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn truncation_survives_restart(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     append(&group, (0..20).map(|index| entry(1, index, 100)).collect()).await.unwrap();
     group.truncate_after(Some(9)).await.unwrap();
     assert_eq!(group.last(), Some(id(1, 9)));
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     let group = storage.group(GROUP);
-    assert_eq!(all(&group).await.len(), 10);
+    assert_eq!(read_all(&group).await.len(), 10);
     append(&group, vec![entry(2, 10, 100)]).await.unwrap();
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     let group = storage.group(GROUP);
-    assert_eq!(all(&group).await.last(), Some(&entry(2, 10, 100)));
+    assert_eq!(read_all(&group).await.last(), Some(&entry(2, 10, 100)));
     group.truncate_after(None).await.unwrap();
     assert_eq!(group.last(), None);
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     assert_eq!(storage.group(GROUP).last(), None);
 }
 
-async fn truncating_beyond_the_end_does_nothing(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn truncating_beyond_the_end_does_nothing(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     append(&group, vec![entry(1, 0, 10)]).await.unwrap();
     group.truncate_after(Some(0)).await.unwrap();
@@ -140,8 +142,8 @@ async fn truncating_beyond_the_end_does_nothing(machine: Machine) {
     assert_eq!(group.last(), Some(id(1, 0)));
 }
 
-async fn purged_entries_stay_away(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn purge_survives_restart(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     append(&group, (0..20).map(|index| entry(1, index, 100)).collect()).await.unwrap();
     group.purge(id(1, 9)).await.unwrap();
@@ -151,29 +153,29 @@ async fn purged_entries_stay_away(machine: Machine) {
         assert_eq!((group.purged(), group.last()), (Some(id(1, 9)), Some(id(1, 19))), "{round}");
         assert!(group.read(9, 20, 1 << 20).await.unwrap().is_empty());
         assert_eq!(group.entry(9).await.unwrap(), None);
-        assert_eq!(all(&group).await.len(), 10);
+        assert_eq!(read_all(&group).await.len(), 10);
     }
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     let group = storage.group(GROUP);
     assert_eq!((group.purged(), group.last()), (Some(id(1, 9)), Some(id(1, 19))));
-    assert_eq!(all(&group).await.first(), Some(&entry(1, 10, 100)));
+    assert_eq!(read_all(&group).await.first(), Some(&entry(1, 10, 100)));
 }
 
-async fn a_purge_beyond_the_end_moves_it(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn purge_beyond_end_advances_last_log_id(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     append(&group, vec![entry(1, 0, 10)]).await.unwrap();
     group.purge(id(3, 50)).await.unwrap();
     assert_eq!(group.last(), Some(id(3, 50)));
     append(&group, vec![entry(3, 51, 10)]).await.unwrap();
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     let group = storage.group(GROUP);
     assert_eq!((group.purged(), group.last()), (Some(id(3, 50)), Some(id(3, 51))));
-    assert_eq!(all(&group).await, [entry(3, 51, 10)]);
+    assert_eq!(read_all(&group).await, [entry(3, 51, 10)]);
 }
 
-async fn reads_are_bounded_by_bytes(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn reads_are_bounded_by_bytes(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     append(&group, (0..10).map(|index| entry(1, index, 100)).collect()).await.unwrap();
     let count = async |from, to, max| group.read(from, to, max).await.unwrap().len();
@@ -186,96 +188,103 @@ async fn reads_are_bounded_by_bytes(machine: Machine) {
     assert_eq!(group.log_bytes_since(99), 0);
 }
 
-async fn entries_beyond_the_window_are_read_from_the_file(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn evicted_entries_are_read_from_disk(host: Host) {
+    let storage = host.start(&small_options()).await;
     let (group, other) = (storage.group(GROUP), storage.group(GroupId::new(8)));
     for index in 0..100 {
         append(&group, vec![entry(1, index, 500)]).await.unwrap();
         append(&other, vec![entry(2, index, 300)]).await.unwrap();
     }
-    assert!(storage.stats().window_bytes <= small().window_bytes);
-    assert_eq!(all(&group).await, (0..100).map(|index| entry(1, index, 500)).collect::<Vec<_>>());
+    assert!(storage.stats().cache_bytes <= small_options().cache_bytes);
+    assert_eq!(read_all(&group).await, (0..100).map(|index| entry(1, index, 500)).collect::<Vec<_>>());
     assert_eq!(other.entry(3).await.unwrap(), Some(body(2, 3, 300)));
 }
 
-async fn an_entry_larger_than_a_segment_is_kept(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn an_entry_larger_than_a_segment_is_kept(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     append(&group, vec![entry(1, 0, 10), entry(1, 1, 50_000), entry(1, 2, 10)]).await.unwrap();
-    let storage = machine.restart(storage, &small()).await;
-    let entries = all(&storage.group(GROUP)).await;
+    let storage = host.restart(storage, &small_options()).await;
+    let entries = read_all(&storage.group(GROUP)).await;
     assert_eq!(entries, [entry(1, 0, 10), entry(1, 1, 50_000), entry(1, 2, 10)]);
 }
 
-async fn an_oversized_entry_is_refused(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn an_oversized_entry_is_refused(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
     let refused = group.append(vec![entry(1, 0, (32 << 20) + 1)], Box::new(|_| ())).unwrap_err();
     assert!(matches!(refused, StorageError::TooLarge { .. }), "{refused}");
     append(&group, vec![entry(1, 0, 10)]).await.unwrap();
 }
 
-async fn groups_do_not_see_each_other(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn group_logs_are_isolated(host: Host) {
+    let storage = host.start(&small_options()).await;
     for number in 0..20 {
         append(&storage.group(GroupId::new(number)), vec![block(number, 0, 100)]).await.unwrap();
     }
     storage.group(GroupId::new(3)).truncate_after(None).await.unwrap();
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     for number in 0..20 {
-        let entries = all(&storage.group(GroupId::new(number))).await;
+        let entries = read_all(&storage.group(GroupId::new(number))).await;
         assert_eq!(entries, if number == 3 { vec![] } else { vec![block(number, 0, 100)] });
     }
 }
 
-async fn a_removed_group_is_gone_for_good(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn removed_group_retains_only_vote_and_last_log_id(host: Host) {
+    let storage = host.start(&small_options()).await;
     for number in [7, 8] {
         let group = storage.group(GroupId::new(number));
         group.save_vote(vec![1]).await.unwrap();
         append(&group, vec![block(1, 0, 100)]).await.unwrap();
         group.write_snapshot(vec![1], id(1, 0), Vec::new()).await.unwrap();
     }
-    let late = storage.group(GROUP);
+    let stale_handle = storage.group(GROUP);
     storage.remove_group(GROUP).await.unwrap();
     let checkpoint =
         Checkpoint { applied: id(1, 0), meta: Vec::new(), rows: Vec::new(), dropped: Vec::new() };
-    assert!(matches!(late.checkpoint(checkpoint).await, Err(StorageError::Closed)));
-    assert!(matches!(late.write_snapshot(vec![1], id(1, 0), Vec::new()).await, Err(StorageError::Closed)));
+    assert!(matches!(stale_handle.checkpoint(checkpoint).await, Err(StorageError::Closed)));
+    assert!(matches!(
+        stale_handle.write_snapshot(vec![1], id(1, 0), Vec::new()).await,
+        Err(StorageError::Closed)
+    ));
     assert_eq!(storage.groups(), [GroupId::new(8)]);
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     assert_eq!(storage.groups(), [GroupId::new(8)]);
     let group = storage.group(GROUP);
     assert_eq!((group.last(), group.snapshot().await.unwrap()), (None, None));
-    // A replica that comes back is the same voter: until it has as much as it once had, it owes that.
-    assert_eq!((group.vote(), group.owed()), (Some(vec![1]), Some(id(1, 0))));
+    // A returning replica is the same voter. It keeps its vote and must catch up to its old last entry.
+    assert_eq!((group.vote(), group.catch_up_target()), (Some(vec![1]), Some(id(1, 0))));
     append(&group, vec![entry(0, 0, 10)]).await.unwrap();
-    assert_eq!(group.owed(), Some(id(1, 0)));
+    assert_eq!(group.catch_up_target(), Some(id(1, 0)));
     group.save_vote(vec![2]).await.unwrap();
     storage.remove_group(GROUP).await.unwrap();
     let group = storage.group(GROUP);
-    assert_eq!((group.vote(), group.owed()), (Some(vec![2]), Some(id(1, 0))), "the most that it ever had");
+    assert_eq!(
+        (group.vote(), group.catch_up_target()),
+        (Some(vec![2]), Some(id(1, 0))),
+        "the highest log ID is kept"
+    );
     append(&group, vec![entry(2, 0, 10)]).await.unwrap();
-    assert_eq!(group.owed(), None);
-    let storage = machine.restart(storage, &small()).await;
-    storage.forget_left(|group| group == GROUP).await.unwrap();
+    assert_eq!(group.catch_up_target(), None);
+    let storage = host.restart(storage, &small_options()).await;
+    storage.forget_departed_groups(|group| group == GROUP).await.unwrap();
     storage.remove_group(GroupId::new(8)).await.unwrap();
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     let (back, gone) = (storage.group(GroupId::new(8)), storage.group(GROUP));
-    assert_eq!((back.owed(), gone.vote(), gone.owed()), (Some(id(1, 0)), None, None));
+    assert_eq!((back.catch_up_target(), gone.vote(), gone.catch_up_target()), (Some(id(1, 0)), None, None));
 }
 
-async fn a_snapshot_of_an_unknown_group_is_gone_after_a_restart(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn snapshot_of_unknown_group_is_deleted_at_restart(host: Host) {
+    let storage = host.start(&small_options()).await;
     storage.group(GROUP).write_snapshot(vec![1], id(1, 0), Vec::new()).await.unwrap();
-    let storage = machine.restart(storage, &small()).await;
+    let storage = host.restart(storage, &small_options()).await;
     assert_eq!(storage.group(GROUP).snapshot().await.unwrap(), None);
 }
 
-async fn a_closed_storage_refuses(machine: Machine) {
-    let storage = machine.start(&small()).await;
+async fn closed_storage_rejects_calls(host: Host) {
+    let storage = host.start(&small_options()).await;
     let group = storage.group(GROUP);
-    let done = appending(&group, vec![entry(1, 0, 10)]);
+    let done = start_append(&group, vec![entry(1, 0, 10)]);
     storage.close().await;
     done.await.unwrap().unwrap();
     assert!(matches!(group.save_vote(vec![1]).await, Err(StorageError::Closed)));

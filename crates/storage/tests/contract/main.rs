@@ -1,11 +1,12 @@
-//! One suite over every implementation: what the production disk and store do, the simulated twins do.
+//! Contract tests. Each runs against both the production and the simulated disk and store, so that the two behave
+//! alike.
 
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
     clippy::cast_possible_truncation,
-    reason = "a test says what it expects by failing"
+    reason = "tests fail by panicking"
 )]
 
 #[path = "../support/mod.rs"]
@@ -16,19 +17,19 @@ mod log;
 mod state;
 mod store;
 
-/// Makes each property a test on a real directory and on a simulated one.
+/// Generates two tests for each listed function: one on a real directory and one on a simulated disk.
 macro_rules! on_both {
     ($($property:ident),* $(,)?) => {
         mod real {
             $(#[tokio::test]
             async fn $property() {
-                super::$property(crate::support::Machine::real()).await;
+                super::$property(crate::support::Host::real()).await;
             })*
         }
         mod simulated {
             $(#[tokio::test]
             async fn $property() {
-                super::$property(crate::support::Machine::simulated(11)).await;
+                super::$property(crate::support::Host::simulated(11)).await;
             })*
         }
     };

@@ -1,15 +1,17 @@
-use crate::support::Machine;
+//! The contract of `Store` and `OpenStore`.
+
+use crate::support::Host;
 use quorate_storage::{KEY_BYTES_MAX, Store, StoreError, VALUE_BYTES_MAX};
 use std::sync::Arc;
 
 crate::on_both!(
-    a_batch_is_there_after_a_restart,
+    batch_survives_restart,
     later_changes_of_a_key_win,
     a_scan_is_ordered_and_bounded,
-    oversized_rows_are_refused_and_harm_nothing,
+    oversized_rows_are_refused_without_side_effects,
     a_store_that_was_set_aside_is_empty,
     concurrent_batches_are_all_applied,
-    a_closed_store_refuses,
+    closed_store_rejects_calls,
 );
 
 fn put(key: &str, value: &str) -> (Vec<u8>, Option<Vec<u8>>) {
@@ -20,11 +22,11 @@ async fn value(store: &Arc<dyn Store>, key: &str) -> Option<Vec<u8>> {
     store.get(key.into()).await.unwrap()
 }
 
-async fn a_batch_is_there_after_a_restart(machine: Machine) {
-    let (_disk, opener) = machine.mount();
+async fn batch_survives_restart(host: Host) {
+    let (_disk, opener) = host.mount();
     let store = opener.open().await.unwrap();
     store.apply(vec![put("a", "1"), put("b", "2"), ("c".into(), None)]).await.unwrap();
-    assert!(matches!(machine, Machine::Simulated(..)) || store.size_bytes().await.unwrap() > 0);
+    assert!(matches!(host, Host::Simulated(..)) || store.size_bytes().await.unwrap() > 0);
     store.close().await.unwrap();
     let store = opener.open().await.unwrap();
     assert_eq!(value(&store, "a").await, Some(b"1".to_vec()));
@@ -32,16 +34,16 @@ async fn a_batch_is_there_after_a_restart(machine: Machine) {
     assert_eq!(value(&store, "c").await, None);
 }
 
-async fn later_changes_of_a_key_win(machine: Machine) {
-    let (_disk, opener) = machine.mount();
+async fn later_changes_of_a_key_win(host: Host) {
+    let (_disk, opener) = host.mount();
     let store = opener.open().await.unwrap();
     store.apply(vec![put("a", "1"), ("a".into(), None), put("b", "1"), put("b", "2")]).await.unwrap();
     assert_eq!(value(&store, "a").await, None);
     assert_eq!(value(&store, "b").await, Some(b"2".to_vec()));
 }
 
-async fn a_scan_is_ordered_and_bounded(machine: Machine) {
-    let (_disk, opener) = machine.mount();
+async fn a_scan_is_ordered_and_bounded(host: Host) {
+    let (_disk, opener) = host.mount();
     let store = opener.open().await.unwrap();
     store.apply((0..10).rev().map(|n| put(&format!("k{n}"), "12345678")).collect()).await.unwrap();
     let keys = |pairs: Vec<(Vec<u8>, Vec<u8>)>| -> Vec<String> {
@@ -55,8 +57,8 @@ async fn a_scan_is_ordered_and_bounded(machine: Machine) {
     assert!(scan("k5", "k2", 1000).await.unwrap().is_empty());
 }
 
-async fn oversized_rows_are_refused_and_harm_nothing(machine: Machine) {
-    let (_disk, opener) = machine.mount();
+async fn oversized_rows_are_refused_without_side_effects(host: Host) {
+    let (_disk, opener) = host.mount();
     let store = opener.open().await.unwrap();
     let wide = (b"w".to_vec(), Some(vec![1; VALUE_BYTES_MAX + 1]));
     let refused = store.apply(vec![put("a", "1"), wide]).await.unwrap_err();
@@ -68,8 +70,8 @@ async fn oversized_rows_are_refused_and_harm_nothing(machine: Machine) {
     assert_eq!(store.get(b"w".to_vec()).await.unwrap().map(|value| value.len()), Some(VALUE_BYTES_MAX));
 }
 
-async fn a_store_that_was_set_aside_is_empty(machine: Machine) {
-    let (_disk, opener) = machine.mount();
+async fn a_store_that_was_set_aside_is_empty(host: Host) {
+    let (_disk, opener) = host.mount();
     for round in 0..2 {
         let store = opener.open().await.unwrap();
         assert_eq!(value(&store, "a").await, None, "round {round}");
@@ -79,8 +81,8 @@ async fn a_store_that_was_set_aside_is_empty(machine: Machine) {
     }
 }
 
-async fn concurrent_batches_are_all_applied(machine: Machine) {
-    let (_disk, opener) = machine.mount();
+async fn concurrent_batches_are_all_applied(host: Host) {
+    let (_disk, opener) = host.mount();
     let store = opener.open().await.unwrap();
     let batches: Vec<_> = (0..50).map(|n| store.apply(vec![put(&format!("k{n}"), "v")])).collect();
     for batch in batches {
@@ -89,13 +91,12 @@ async fn concurrent_batches_are_all_applied(machine: Machine) {
     assert_eq!(store.scan(b"k".to_vec(), b"l".to_vec(), 100_000).await.unwrap().len(), 50);
 }
 
-async fn a_closed_store_refuses(machine: Machine) {
-    let (_disk, opener) = machine.mount();
+async fn closed_store_rejects_calls(host: Host) {
+    let (_disk, opener) = host.mount();
     let store = opener.open().await.unwrap();
     store.close().await.unwrap();
-    if let Machine::Real(..) = machine {
-        assert!(matches!(store.get(b"a".to_vec()).await, Err(StoreError::Closed)));
-    }
+    assert!(matches!(store.get(b"a".to_vec()).await, Err(StoreError::Closed)));
+    assert!(matches!(store.apply(vec![put("a", "1")]).await, Err(StoreError::Closed)));
     opener.open().await.unwrap();
 }
 

@@ -1,7 +1,8 @@
-//! The random operations, each noted in the model before it begins and confirmed there when it has returned.
+//! Runs random operations on the storage. Each operation is added to the model before it starts, and is marked as
+//! confirmed when it completes.
 
 use crate::model::{LogState, Model, Rows};
-use crate::support::{Dice, append, appending, block, body, entry, id};
+use crate::support::{Rng, append, block, body, entry, id, start_append};
 use quorate_storage::{Checkpoint, GroupStorage, Row, Storage};
 use quorate_types::{GroupId, LogId};
 use std::collections::BTreeMap;
@@ -11,11 +12,11 @@ pub(crate) const GROUPS: usize = 3;
 
 pub(crate) type Shared = Arc<Mutex<Vec<Model>>>;
 
-/// What a group holds.
+/// Reads the log and the rows of a group, for comparison with the model.
 pub(crate) async fn observe(group: &GroupStorage, context: &str) -> (LogState, Rows) {
     let mut state =
         LogState { vote: group.vote(), purged: group.purged(), last: group.last(), ..LogState::default() };
-    for record in crate::support::all(group).await {
+    for record in crate::support::read_all(group).await {
         let LogId { term, index } = record.id;
         assert_eq!(record.bytes, body(term, index, record.bytes.len()), "{context}: entry {index}");
         state.entries.insert(index, (term, record.bytes.len(), record.block));
@@ -23,7 +24,7 @@ pub(crate) async fn observe(group: &GroupStorage, context: &str) -> (LogState, R
     let recovered = group.recovered().await.unwrap();
     let rows = recovered.rows.into_iter().map(|row| (row.key, row.value)).collect();
     for (index, entry) in &mut state.entries {
-        // Whether its block still lives is a matter of checkpoints.
+        // A checkpoint may have dropped the block, which the model of the log does not track.
         entry.2 |= recovered.applied.is_some_and(|applied| *index <= applied.index) && is_block(*index);
     }
     (state, Rows { applied: recovered.applied, rows })
@@ -44,18 +45,18 @@ impl Driver {
         change(&mut self.models.lock().unwrap()[self.number])
     }
 
-    /// Appends without waiting: several appends are on their way at any time.
-    fn append(&self, dice: &mut Dice) {
+    /// Appends without waiting, so that several appends are in flight at once.
+    fn append(&self, rng: &mut Rng) {
         let mut records = Vec::new();
         let step = self.model(|model| {
             let mut step = 0;
-            for _ in 0..=dice.below(4) {
-                let mut state = model.now();
+            for _ in 0..=rng.below(4) {
+                let mut state = model.current_log();
                 let index = state.last.map_or(0, |last| last.index + 1);
-                let (term, len) = (model.term, usize::try_from(30 + dice.below(1500)).unwrap());
+                let (term, len) = (model.term, usize::try_from(30 + rng.below(1500)).unwrap());
                 let record = if is_block(index) { block(term, index, len) } else { entry(term, index, len) };
                 if record.block {
-                    model.alive.insert(index, (term, len));
+                    model.live_blocks.insert(index, (term, len));
                     model.dropping.remove(&index);
                 }
                 state.entries.insert(index, (term, len, record.block));
@@ -71,14 +72,14 @@ impl Driver {
                 models.lock().unwrap()[number].confirm_log(step);
             }
         });
-        // An error means that the power is gone.
+        // An error means that the power has been cut.
         drop(self.group.append(records, done));
     }
 
-    async fn vote(&self, dice: &mut Dice) -> Option<()> {
-        let vote = dice.below(u64::MAX).to_le_bytes().to_vec();
+    async fn vote(&self, rng: &mut Rng) -> Option<()> {
+        let vote = rng.below(u64::MAX).to_le_bytes().to_vec();
         let step = self.model(|model| {
-            let state = LogState { vote: Some(vote.clone()), ..model.now() };
+            let state = LogState { vote: Some(vote.clone()), ..model.current_log() };
             model.step(state)
         });
         self.group.save_vote(vote).await.ok()?;
@@ -86,13 +87,13 @@ impl Driver {
         Some(())
     }
 
-    async fn truncate(&self, dice: &mut Dice) -> Option<()> {
+    async fn truncate(&self, rng: &mut Rng) -> Option<()> {
         let (keep, step) = self.model(|model| {
-            let mut state = model.now();
-            // Never what is applied: that is committed.
-            let floor = model.rows_now().applied.max(state.purged).map_or(0, |id| id.index + 1);
+            let mut state = model.current_log();
+            // Applied entries are committed and are never truncated.
+            let floor = model.current_rows().applied.max(state.purged).map_or(0, |id| id.index + 1);
             let end = state.last.map_or(0, |last| last.index + 1);
-            let keep = floor + dice.below(end.saturating_sub(floor) + 1);
+            let keep = floor + rng.below(end.saturating_sub(floor) + 1);
             if keep == 0 {
                 state.entries.clear();
                 state.last = None;
@@ -101,7 +102,7 @@ impl Driver {
                 let last = state.entries.last_key_value().map(|(index, entry)| id(entry.0, *index));
                 state.last = last.or(state.purged);
             }
-            model.alive.retain(|index, _| *index < keep);
+            model.live_blocks.retain(|index, _| *index < keep);
             model.term += 1;
             (keep.checked_sub(1), model.step(state))
         });
@@ -110,19 +111,19 @@ impl Driver {
         Some(())
     }
 
-    async fn checkpoint(&self, dice: &mut Dice) -> Option<()> {
-        let begun = self.model(|model| {
-            let (state, mut rows) = (model.now(), model.rows_now());
-            let (index, entry) = state.entries.iter().nth(usize::try_from(dice.below(40)).unwrap())?;
+    async fn checkpoint(&self, rng: &mut Rng) -> Option<()> {
+        let planned = self.model(|model| {
+            let (state, mut rows) = (model.current_log(), model.current_rows());
+            let (index, entry) = state.entries.iter().nth(usize::try_from(rng.below(40)).unwrap())?;
             let applied = id(entry.0, *index);
             if rows.applied.is_some_and(|before| applied < before) {
                 return None;
             }
             rows.applied = Some(applied);
             let mut changes = Vec::new();
-            for _ in 0..dice.below(6) {
-                let key = vec![b'k', u8::try_from(dice.below(12)).unwrap()];
-                let value = (dice.below(4) > 0).then(|| vec![u8::try_from(dice.below(250)).unwrap(); 40]);
+            for _ in 0..rng.below(6) {
+                let key = vec![b'k', u8::try_from(rng.below(12)).unwrap()];
+                let value = (rng.below(4) > 0).then(|| vec![u8::try_from(rng.below(250)).unwrap(); 40]);
                 match &value {
                     Some(value) => rows.rows.insert(key.clone(), value.clone()),
                     None => rows.rows.remove(&key),
@@ -130,10 +131,10 @@ impl Driver {
                 changes.push((key, value));
             }
             let dropped: Vec<u64> = model
-                .alive
+                .live_blocks
                 .range(..=applied.index)
                 .map(|(index, _)| *index)
-                .filter(|_| dice.below(3) > 0)
+                .filter(|_| rng.below(3) > 0)
                 .collect();
             model.dropping.extend(&dropped);
             model.rows.push(rows);
@@ -144,27 +145,27 @@ impl Driver {
                 step,
             ))
         });
-        let Some((checkpoint, dropped, (log, rows))) = begun else { return Some(()) };
+        let Some((checkpoint, dropped, (log, rows))) = planned else { return Some(()) };
         self.group.checkpoint(checkpoint).await.ok()?;
         self.model(|model| {
             // A checkpoint waits for the log that it covers.
             model.confirm_log(log);
             model.rows_confirmed = model.rows_confirmed.max(rows);
-            model.alive.retain(|index, _| !dropped.contains(index));
+            model.live_blocks.retain(|index, _| !dropped.contains(index));
         });
         Some(())
     }
 
-    /// What maintenance does: a snapshot of what the checkpoint holds, then the purge.
-    async fn snapshot_and_purge(&self, dice: &mut Dice) -> Option<()> {
+    /// Writes a snapshot of the last checkpoint and then purges the log, as a running node does.
+    async fn snapshot_and_purge(&self, rng: &mut Rng) -> Option<()> {
         let (rows, confirmed) =
-            self.model(|model| (model.rows_now(), model.rows.len() - 1 == model.rows_confirmed));
+            self.model(|model| (model.current_rows(), model.rows.len() - 1 == model.rows_confirmed));
         let Some(applied) = rows.applied.filter(|_| confirmed) else { return Some(()) };
         let content = rows.rows.into_iter().map(|(key, value)| Row { key, value }).collect();
         self.group.write_snapshot(vec![7], applied, content).await.ok()?;
         let purged = self.model(|model| {
-            let mut state = model.now();
-            let last = dice.below(applied.index + 1);
+            let mut state = model.current_log();
+            let last = rng.below(applied.index + 1);
             let purged = if last == applied.index {
                 Some(applied)
             } else {
@@ -182,40 +183,45 @@ impl Driver {
         Some(())
     }
 
-    /// A snapshot from elsewhere, far ahead of the log, with some blocks.
-    async fn install(&self, dice: &mut Dice) -> Option<()> {
+    /// Installs a snapshot that is far ahead of the log and has some blocks.
+    async fn install(&self, rng: &mut Rng) -> Option<()> {
         let (last, kept, new) = self.model(|model| {
-            let (last, new) = model.begun.clone().unwrap_or_else(|| {
+            let (last, new) = model.pending_install.clone().unwrap_or_else(|| {
                 model.term += 1;
-                let from = model.now().last.map_or(0, |last| last.index + 1);
-                let last = id(model.term, from + 4 + dice.below(20));
-                let new = (from..last.index).filter(|index| is_block(*index) && dice.below(2) == 0).collect();
+                let from = model.current_log().last.map_or(0, |last| last.index + 1);
+                let last = id(model.term, from + 4 + rng.below(20));
+                let new = (from..last.index).filter(|index| is_block(*index) && rng.below(2) == 0).collect();
                 (last, new)
             });
-            model.begun = Some((last, new.clone()));
-            let kept: Vec<u64> = model.alive.keys().copied().filter(|_| dice.below(2) == 0).collect();
+            model.pending_install = Some((last, new.clone()));
+            let kept: Vec<u64> = model.live_blocks.keys().copied().filter(|_| rng.below(2) == 0).collect();
             let kept: Vec<u64> = kept.into_iter().filter(|index| !model.dropping.contains(index)).collect();
             (last, kept, new)
         });
-        // As a sender does it: whatever the receiver does not say that it holds is sent, again if need be.
+        // Like a real sender, send every block that the receiver does not report, even if it was sent before.
         let held: BTreeMap<u64, u32> = self.group.held_blocks(u64::MAX).into_iter().collect();
         for index in &kept {
-            let (term, len) = self.model(|model| model.alive[index]);
+            let (term, len) = self.model(|model| model.live_blocks[index]);
             if held.get(index) != Some(&crc32c::crc32c(&body(term, *index, len))) {
-                self.group.take_block(id(term, *index), body(term, *index, len)).ok()?;
+                self.group.receive_block(id(term, *index), body(term, *index, len)).ok()?;
             }
         }
         for index in &new {
-            self.group.take_block(id(last.term, *index), body(last.term, *index, 300)).ok()?;
+            self.group.receive_block(id(last.term, *index), body(last.term, *index, 300)).ok()?;
         }
-        let rows: Vec<Row> = (0..u8::try_from(dice.below(9)).unwrap())
+        let rows: Vec<Row> = (0..u8::try_from(rng.below(9)).unwrap())
             .map(|n| Row { key: vec![b'i', n], value: last.index.to_le_bytes().to_vec() })
             .collect();
-        let (log, ledger) = self.model(|model| {
-            let gone: Vec<u64> = model.alive.keys().copied().filter(|index| !kept.contains(index)).collect();
+        let (log, rows_step) = self.model(|model| {
+            let gone: Vec<u64> =
+                model.live_blocks.keys().copied().filter(|index| !kept.contains(index)).collect();
             model.dropping.extend(gone);
-            let state =
-                LogState { purged: Some(last), last: Some(last), entries: BTreeMap::new(), ..model.now() };
+            let state = LogState {
+                purged: Some(last),
+                last: Some(last),
+                entries: BTreeMap::new(),
+                ..model.current_log()
+            };
             let content = rows.iter().map(|row| (row.key.clone(), row.value.clone())).collect();
             model.rows.push(Rows { applied: Some(last), rows: content });
             (model.step(state), model.rows.len() - 1)
@@ -224,22 +230,22 @@ impl Driver {
         self.group.install(vec![7], last, rows, live).await.ok()?;
         self.model(|model| {
             model.confirm_log(log);
-            model.rows_confirmed = ledger;
-            model.begun = None;
-            model.alive.retain(|index, _| kept.contains(index));
-            model.alive.extend(new.iter().map(|index| (*index, (last.term, 300))));
+            model.rows_confirmed = rows_step;
+            model.pending_install = None;
+            model.live_blocks.retain(|index, _| kept.contains(index));
+            model.live_blocks.extend(new.iter().map(|index| (*index, (last.term, 300))));
         });
         Some(())
     }
 
-    async fn read(&self, dice: &mut Dice) -> Option<()> {
-        let state = self.model(|model| model.now());
+    async fn read(&self, rng: &mut Rng) -> Option<()> {
+        let state = self.model(|model| model.current_log());
         let (Some((first, _)), Some((last, _))) =
             (state.entries.first_key_value(), state.entries.last_key_value())
         else {
             return Some(());
         };
-        let from = first + dice.below(last - first + 1);
+        let from = first + rng.below(last - first + 1);
         let found = self.group.read(from, last + 1, 5000).await.ok()?;
         assert!(!found.is_empty(), "entry {from} cannot be read");
         for (record, index) in found.iter().zip(from..) {
@@ -250,34 +256,34 @@ impl Driver {
     }
 }
 
-/// Works until the power goes.
+/// Runs random operations until the power is cut.
 pub(crate) async fn drive(storage: Storage, models: Shared, seed: u64) {
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(seed);
     loop {
-        let number = usize::try_from(dice.below(GROUPS as u64)).unwrap();
+        let number = usize::try_from(rng.below(GROUPS as u64)).unwrap();
         let group = storage.group(GroupId::new(number as u64));
         let driver = Driver { group, models: Arc::clone(&models), number };
-        let begun = driver.model(|model| model.begun.is_some());
-        let went_on = match dice.below(24) {
-            _ if begun => driver.install(&mut dice).await,
+        let install_pending = driver.model(|model| model.pending_install.is_some());
+        let succeeded = match rng.below(24) {
+            _ if install_pending => driver.install(&mut rng).await,
             0..=11 => {
-                driver.append(&mut dice);
+                driver.append(&mut rng);
                 Some(())
             }
-            12..=13 => driver.vote(&mut dice).await,
-            14 => driver.truncate(&mut dice).await,
-            15..=17 => driver.checkpoint(&mut dice).await,
-            18..=19 => driver.snapshot_and_purge(&mut dice).await,
-            20 => driver.install(&mut dice).await,
+            12..=13 => driver.vote(&mut rng).await,
+            14 => driver.truncate(&mut rng).await,
+            15..=17 => driver.checkpoint(&mut rng).await,
+            18..=19 => driver.snapshot_and_purge(&mut rng).await,
+            20 => driver.install(&mut rng).await,
             21 => append(&driver.group, Vec::new()).await.ok(),
-            _ => driver.read(&mut dice).await,
+            _ => driver.read(&mut rng).await,
         };
-        if went_on.is_none() || storage.failed().borrow().is_some() {
+        if succeeded.is_none() || storage.failed().borrow().is_some() {
             return;
         }
-        if dice.below(3) == 0 {
+        if rng.below(3) == 0 {
             tokio::task::yield_now().await;
         }
-        drop(appending(&driver.group, Vec::new()));
+        drop(start_append(&driver.group, Vec::new()));
     }
 }

@@ -1,5 +1,5 @@
-//! What a group should hold, as a history: a power cut may take it back to any step that was not confirmed yet,
-//! and to no earlier one.
+//! The expected state of a group, as a history of steps. After a power cut, the group must be at the last confirmed
+//! step or at a later one.
 
 use quorate_types::LogId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ pub(crate) struct LogState {
     pub(crate) entries: BTreeMap<u64, Entry>,
 }
 
-/// The machine's state after some checkpoint or install.
+/// The state machine's rows after a checkpoint or install.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rows {
     pub(crate) applied: Option<LogId>,
@@ -30,13 +30,14 @@ pub(crate) struct Model {
     pub(crate) log_confirmed: usize,
     pub(crate) rows: Vec<Rows>,
     pub(crate) rows_confirmed: usize,
-    /// Blocks that nobody dropped, below the purge point too: index to term and length.
-    pub(crate) alive: BTreeMap<u64, (u64, usize)>,
-    /// Blocks whose drop was asked for: they may be there or not.
+    /// The term and length of each live block by index, including blocks below the purge point.
+    pub(crate) live_blocks: BTreeMap<u64, (u64, usize)>,
+    /// Blocks whose drop has been requested. They may or may not exist.
     pub(crate) dropping: BTreeSet<u64>,
-    /// A snapshot that was begun, and not installed when the power went: its last entry and the blocks that came with it. What it
-    /// holds is committed, so nothing else can come to be in those places: it is sent again.
-    pub(crate) begun: Option<(LogId, Vec<u64>)>,
+    /// The last entry and the new blocks of a snapshot whose install has started but not completed. Its content is
+    /// committed, so no other entries may be written at those indexes. After a power cut, the same snapshot is sent
+    /// again.
+    pub(crate) pending_install: Option<(LogId, Vec<u64>)>,
 }
 
 impl Model {
@@ -44,11 +45,11 @@ impl Model {
         Self { term: 1, log: vec![LogState::default()], rows: vec![Rows::default()], ..Self::default() }
     }
 
-    pub(crate) fn now(&self) -> LogState {
+    pub(crate) fn current_log(&self) -> LogState {
         self.log.last().cloned().unwrap_or_default()
     }
 
-    pub(crate) fn rows_now(&self) -> Rows {
+    pub(crate) fn current_rows(&self) -> Rows {
         self.rows.last().cloned().unwrap_or_default()
     }
 
@@ -61,12 +62,12 @@ impl Model {
         self.log_confirmed = self.log_confirmed.max(step);
     }
 
-    /// After a power cut: what was found must be one of the steps that may be there, and becomes the only one.
-    pub(crate) fn settle(&mut self, log: LogState, rows: Rows) {
+    /// Checks that the state after a power cut is an allowed step, and restarts the history from that step.
+    pub(crate) fn check_after_crash(&mut self, log: LogState, rows: Rows) {
         let found = self.log.iter().rposition(|state| *state == log);
         let found = found.unwrap_or_else(|| {
             panic!(
-                "the log is none that ever was: {log:?}\nconfirmed: {:?}\nlast: {:?}",
+                "the log matches no step of the model: {log:?}\nconfirmed: {:?}\nlast: {:?}",
                 self.log[self.log_confirmed],
                 self.log.last()
             )
@@ -77,23 +78,23 @@ impl Model {
             self.log[self.log_confirmed]
         );
         let found = self.rows.iter().rposition(|state| *state == rows);
-        let found = found.unwrap_or_else(|| panic!("the rows are none that ever were: {rows:?}"));
+        let found = found.unwrap_or_else(|| panic!("the rows match no step of the model: {rows:?}"));
         assert!(found >= self.rows_confirmed, "a confirmed checkpoint is lost: {rows:?}");
         let entries = &log.entries;
         let purged = log.purged.map(|purged| purged.index);
-        self.alive.retain(|index, (term, len)| match entries.get(index) {
+        self.live_blocks.retain(|index, (term, len)| match entries.get(index) {
             Some(entry) => *entry == (*term, *len, true),
             None => purged.is_some_and(|purged| *index <= purged),
         });
-        self.begun.take_if(|(last, _)| log.purged == Some(*last));
+        self.pending_install.take_if(|(last, _)| log.purged == Some(*last));
         self.log = vec![log];
         self.rows = vec![rows];
         (self.log_confirmed, self.rows_confirmed) = (0, 0);
     }
 
-    /// Blocks whose drop was asked for are no longer expected.
+    /// Stops expecting the blocks whose drop has been requested.
     pub(crate) fn forget_dropped(&mut self) {
         let dropping = std::mem::take(&mut self.dropping);
-        self.alive.retain(|index, _| !dropping.contains(index));
+        self.live_blocks.retain(|index, _| !dropping.contains(index));
     }
 }

@@ -1,15 +1,16 @@
-//! Payloads that look like records of the log, in segments that are used again.
+//! Tests that a payload crafted to look like log records is not mistaken for records when its segment file is reused.
 
-use crate::support::{GROUP, Machine, append, entry, id, small};
+use crate::support::{GROUP, Host, append, entry, id, small_options};
 use bytes::Bytes;
 use quorate_storage::{Checkpoint, Record, Storage};
 
-/// The header of a record as `src/log/record.rs` writes it, with everything that a publisher can know. The salt is a guess.
+/// Forges a record header in the format of `src/log/record.rs`, using only what a publisher can know. The salt is
+/// guessed.
 fn header(segment: u64, offset: u64) -> [u8; 48] {
     let mut header = [0; 48];
-    // Of a write that would come after all others.
+    // Use a write number above all real ones.
     header[12..16].copy_from_slice(&u32::MAX.to_le_bytes());
-    // `Kind::Resume`, which has no body, and the last record of its write.
+    // `Kind::Noop`, which has no body, flagged as the last record of its write.
     header[16..18].copy_from_slice(&[11, 1]);
     let seed = crc32c::crc32c(&segment.to_le_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c_append(seed, &offset.to_le_bytes()), &header[4..]);
@@ -17,7 +18,8 @@ fn header(segment: u64, offset: u64) -> [u8; 48] {
     header
 }
 
-/// A payload of `len` bytes at `offset` of its segment file, full of records of the segments that may use the file later.
+/// Returns a payload of `len` bytes to be stored at `offset`. It is filled with forged records for the segments that
+/// may reuse the file.
 fn forged(offset: u64, len: u64) -> Bytes {
     let headers = (0..len / 48).map(|at| header(2 + at % 10, offset + at * 48));
     headers.flatten().collect::<Vec<u8>>().into()
@@ -32,9 +34,9 @@ async fn purge(storage: &Storage, upto: u64) {
 }
 
 #[tokio::test]
-async fn a_payload_in_a_reused_segment_is_never_taken_for_a_record() {
-    let machine = Machine::real();
-    let mut storage = machine.start(&small()).await;
+async fn payload_in_reused_segment_is_not_mistaken_for_a_record() {
+    let host = Host::real();
+    let mut storage = host.start(&small_options()).await;
     append(&storage.group(GROUP), (0..20).map(|index| entry(1, index, 400)).collect()).await.unwrap();
     let bytes = forged(storage.stats().log_bytes + 48, 4800);
     append(&storage.group(GROUP), vec![Record { id: id(1, 20), block: false, bytes }]).await.unwrap();
@@ -49,9 +51,9 @@ async fn a_payload_in_a_reused_segment_is_never_taken_for_a_record() {
             // Only the process that wrote a segment keeps its file for reuse.
             continue;
         }
-        // Reads what the file of the newest segment held before, behind the records.
-        storage = machine.restart(storage, &small()).await;
+        // The restart scans the old content of the reused file, after the end of its records.
+        storage = host.restart(storage, &small_options()).await;
         assert_eq!(storage.group(GROUP).last(), Some(id(1, next - 1)));
     }
-    assert!(reused > 0, "no segment was used again: the test shows nothing");
+    assert!(reused > 0, "no segment was reused, so the test proves nothing");
 }

@@ -1,27 +1,28 @@
-//! A damaged log: a torn tail is cut, a bad record before it is refused.
+//! Tests of opening a damaged log. A torn last write is discarded, and an invalid record before it is treated as
+//! damage.
 
-use crate::support::{GROUP, all, append, appending, entry, eventually, id};
-use crate::{open, restart_later, segment, ten_entries};
-use quorate_storage::{OpenError, SimDisk, SimStore, StorageError};
+use crate::support::{GROUP, append, entry, eventually, id, read_all};
+use crate::{cut_power, open, segment, ten_entries};
+use quorate_storage::{OpenError, Record, SimDisk, SimStore, StorageError};
 use std::time::Duration;
 
 #[tokio::test]
-async fn a_bad_record_inside_the_last_write_is_cut() {
+async fn invalid_record_in_last_write_is_discarded() {
     let (disk, store, ends) = ten_entries(1).await;
     disk.flip_bit(&segment(&disk, 1), usize::try_from(ends[8]).unwrap() + 70, 2).unwrap();
     for round in 0..3 {
         let storage = open(&disk, &store).await.unwrap();
         let group = storage.group(GROUP);
-        assert_eq!(all(&group).await.len(), 9 + round);
+        assert_eq!(read_all(&group).await.len(), 9 + round);
         let index = 9 + round as u64;
         append(&group, vec![entry(2, index, 40)]).await.unwrap();
         storage.close().await;
-        restart_later(&disk, &store);
+        cut_power(&disk, &store);
     }
 }
 
 #[tokio::test]
-async fn a_bad_header_before_the_last_write_is_damage_that_nobody_can_repair() {
+async fn destroyed_header_before_last_write_fails_open() {
     let (_, _, ends) = ten_entries(1).await;
     for begin in &ends[..8] {
         for offset in [0, 4, 17, 20, 40] {
@@ -29,7 +30,7 @@ async fn a_bad_header_before_the_last_write_is_damage_that_nobody_can_repair() {
             let at = usize::try_from(begin + offset).unwrap();
             disk.flip_bit(&segment(&disk, 1), at, 1).unwrap();
             disk.flip_bit(&segment(&disk, 1), at + 1, 1).unwrap();
-            // It may have been a vote.
+            // The open must fail, because the destroyed record could have been a vote.
             let error = open(&disk, &store).await.map(|_| ()).unwrap_err();
             assert!(matches!(error, OpenError::Storage(StorageError::Corrupt { .. })), "{at}: {error}");
             assert!(error.is_damage());
@@ -45,50 +46,64 @@ async fn single_flipped_bit_outside_an_entry_is_corrected() {
         let at = usize::try_from(ends[4] + offset).unwrap();
         disk.flip_bit(&segment(&disk, 1), at, 1).unwrap();
         let storage = open(&disk, &store).await.unwrap();
-        // The entry is written again, with the bytes that are whole.
-        let damaged = storage.damaged();
+        // The entry is rewritten with its corrected bytes.
+        let damaged = storage.log().damaged();
         assert_eq!(damaged.len(), 1, "{offset}");
-        let corrected = storage.corrected(&damaged[0]).await.unwrap();
-        assert!(storage.repair(&damaged[0], corrected).await.unwrap(), "{offset}");
-        assert_eq!(all(&storage.group(GROUP)).await.len(), 10, "{offset}");
+        let corrected = storage.log().correct_flipped_bit(&damaged[0]).await.unwrap();
+        assert!(storage.log().repair(&damaged[0], corrected).await.unwrap(), "{offset}");
+        assert_eq!(read_all(&storage.group(GROUP)).await.len(), 10, "{offset}");
     }
 }
 
-#[tokio::test]
-async fn a_write_torn_in_the_middle_is_cut_and_its_rest_never_comes_back() {
+/// Returns the number of entries whose bytes are intact anywhere in the first segment.
+async fn count_on_disk(disk: &SimDisk, entries: &[Record]) -> usize {
+    let file = disk.mount().open(&segment(disk, 1), false).await.unwrap();
+    let bytes = file.read_at(0, 8 << 10).await.unwrap();
+    entries
+        .iter()
+        .filter(|entry| bytes.windows(entry.bytes.len()).any(|found| *found == entry.bytes[..]))
+        .count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn remains_of_torn_write_never_reappear() {
     let mut torn = 0;
     for seed in 0..200 {
         let (disk, store) = (SimDisk::new(seed), SimStore::new(seed));
         let storage = open(&disk, &store).await.unwrap();
-        append(&storage.group(GROUP), vec![entry(1, 0, 100)]).await.unwrap();
-        // One write of many sectors; the power goes before its sync.
-        disk.fail_sync_after(0);
-        let write = appending(&storage.group(GROUP), (1..9).map(|index| entry(1, index, 400)).collect());
-        drop(write);
-        let mut tries = 0;
-        while tries < 30 {
-            tokio::task::yield_now().await;
-            tries += 1;
-        }
-        restart_later(&disk, &store);
+        let mut expected = vec![entry(1, 0, 100)];
+        append(&storage.group(GROUP), expected.clone()).await.unwrap();
+        // Let the background tasks become idle, so that the next disk operation is the write.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        // One write of many sectors. The power is cut between the write and its sync.
+        let unsynced: Vec<Record> = (1..9).map(|index| entry(1, index, 400)).collect();
+        disk.cut_power_after(1);
+        append(&storage.group(GROUP), unsynced.clone()).await.unwrap_err();
+        cut_power(&disk, &store);
+        torn += usize::from((1..unsynced.len()).contains(&count_on_disk(&disk, &unsynced).await));
         for term in 2..5 {
             let storage = open(&disk, &store).await.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             let group = storage.group(GROUP);
-            let found = all(&group).await;
-            assert!(!found.is_empty(), "seed {seed}");
-            torn += usize::from(found.len() > 1);
-            let next = found.len() as u64;
-            append(&group, vec![entry(term, next, 100)]).await.unwrap();
-            assert_eq!(all(&group).await.last(), Some(&entry(term, next, 100)), "seed {seed}");
+            let found = read_all(&group).await;
+            if term == 2 {
+                // The first start may keep a prefix of the write. No later start may find more of it.
+                expected.extend(unsynced.iter().take(found.len().saturating_sub(1)).cloned());
+            }
+            assert_eq!(found, expected, "seed {seed}");
+            // The entry has the size of the torn ones, so that it ends where one of them may still begin.
+            let next = entry(term, found.len() as u64, 400);
+            append(&group, vec![next.clone()]).await.unwrap();
+            expected.push(next);
+            assert_eq!(read_all(&group).await, expected, "seed {seed}");
             storage.close().await;
-            restart_later(&disk, &store);
+            cut_power(&disk, &store);
         }
     }
-    assert!(torn > 0, "no seed kept a part of a torn write: the test shows nothing");
+    assert!(torn > 0, "no seed kept part of a torn write, so the test proves nothing");
 }
 
 #[tokio::test]
-async fn what_a_recycled_segment_held_before_is_never_valid() {
+async fn old_records_in_reused_segment_are_invalid() {
     let (disk, store) = (SimDisk::new(3), SimStore::new(3));
     let mut recycled = false;
     for round in 0..6 {
@@ -101,18 +116,18 @@ async fn what_a_recycled_segment_held_before_is_never_valid() {
                 group.purge(id(1, index)).await.unwrap();
             }
         }
-        eventually("old segments are given back", || storage.stats().segments <= 2).await;
+        eventually("old segments are retired", || storage.stats().segments <= 2).await;
         recycled |= storage.stats().spare_segments > 0;
         append(&group, vec![entry(1, from + 100, 10)]).await.unwrap();
         let last = group.last();
         if round % 2 == 0 {
             storage.close().await;
         }
-        restart_later(&disk, &store);
+        cut_power(&disk, &store);
         let storage = open(&disk, &store).await.unwrap();
         assert_eq!(storage.group(GROUP).last(), last, "round {round}");
         storage.close().await;
-        restart_later(&disk, &store);
+        cut_power(&disk, &store);
     }
     assert!(recycled);
 }
@@ -124,7 +139,7 @@ async fn unreadable_header_in_the_last_write_is_damage() {
     append(&storage.group(GROUP), vec![entry(1, 0, 5_000)]).await.unwrap();
     storage.group(GROUP).save_vote(vec![9]).await.unwrap();
     let end = storage.stats().log_bytes;
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     disk.lose_sector(&segment(&disk, 1), end - 1).unwrap();
     assert!(open(&disk, &store).await.is_err_and(|error| error.is_damage()), "a vote was forgotten");
 }
@@ -135,16 +150,16 @@ async fn unreadable_entry_in_the_last_write_waits_for_its_repair_over_restarts()
     let storage = open(&disk, &store).await.unwrap();
     append(&storage.group(GROUP), vec![entry(1, 0, 100)]).await.unwrap();
     append(&storage.group(GROUP), vec![entry(1, 1, 9_000)]).await.unwrap();
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     disk.lose_sector(&segment(&disk, 1), 5_000).unwrap();
     for round in 0..3 {
         let storage = open(&disk, &store).await.unwrap();
         assert_eq!(
             storage.group(GROUP).last(),
             Some(id(1, 1)),
-            "round {round}: a confirmed entry was cut off"
+            "round {round}: a confirmed entry was discarded"
         );
-        assert_eq!(storage.damaged().len(), 1);
+        assert_eq!(storage.log().damaged().len(), 1);
         disk.kill();
         store.crash();
     }
@@ -160,15 +175,15 @@ async fn damage_in_the_last_write_of_an_idle_log_is_not_taken_for_a_torn_write()
     let syncs = disk.syncs();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(disk.syncs(), syncs, "an idle log keeps writing");
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     disk.flip_bit(&segment(&disk, 1), end - 20, 1).unwrap();
     let storage = open(&disk, &store).await.unwrap();
-    assert_eq!(storage.group(GROUP).last(), Some(id(1, 0)), "a confirmed entry was cut off");
-    assert_eq!(storage.damaged().len(), 1);
+    assert_eq!(storage.group(GROUP).last(), Some(id(1, 0)), "a confirmed entry was discarded");
+    assert_eq!(storage.log().damaged().len(), 1);
 }
 
 #[tokio::test]
-async fn a_bad_head_of_the_only_segment_is_damage() {
+async fn destroyed_head_of_only_segment_is_damage() {
     let (disk, store) = (SimDisk::new(3), SimStore::new(3));
     let storage = open(&disk, &store).await.unwrap();
     let group = storage.group(GROUP);
@@ -176,10 +191,10 @@ async fn a_bad_head_of_the_only_segment_is_damage() {
     group.save_vote(vec![9]).await.unwrap();
     group.truncate_after(None).await.unwrap();
     append(&group, vec![entry(2, 0, 12_000)]).await.unwrap();
-    eventually("the first segment is given back", || storage.stats().segments == 1).await;
+    eventually("the first segment is retired", || storage.stats().segments == 1).await;
     storage.close().await;
-    restart_later(&disk, &store);
-    // The vote is nowhere else.
+    cut_power(&disk, &store);
+    // The head of segment 2 now holds the only copy of the vote.
     disk.flip_bit(&segment(&disk, 2), 100, 1).unwrap();
     disk.flip_bit(&segment(&disk, 2), 101, 1).unwrap();
     assert!(open(&disk, &store).await.err().unwrap().is_damage());

@@ -1,12 +1,12 @@
-//! What a disk may do, and what the storage makes of it: a torn tail is cut, damage is refused, a failed sync
-//! stops everything, a lost row store is rebuilt.
+//! Tests of the response to disk faults: a torn write is discarded, damage is detected, a failed sync stops the
+//! storage, and a lost row store is rebuilt.
 
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
     clippy::cast_possible_truncation,
-    reason = "a test says what it expects by failing"
+    reason = "tests fail by panicking"
 )]
 
 mod aside;
@@ -20,7 +20,7 @@ mod support;
 mod syncs;
 
 use quorate_storage::{Checkpoint, GroupStorage, OpenError, SimDisk, SimStore, Storage};
-use support::{GROUP, append, block, entry, id, small};
+use support::{GROUP, append, block, entry, id, small_options};
 
 /// The path of the log's segment with this number.
 fn segment(disk: &SimDisk, number: u64) -> String {
@@ -30,15 +30,15 @@ fn segment(disk: &SimDisk, number: u64) -> String {
 }
 
 async fn open(disk: &SimDisk, store: &SimStore) -> Result<Storage, OpenError> {
-    Storage::open(disk.mount(), store.mount(), small()).await
+    Storage::open(disk.mount(), store.mount(), small_options()).await
 }
 
-fn restart_later(disk: &SimDisk, store: &SimStore) {
+fn cut_power(disk: &SimDisk, store: &SimStore) {
     disk.crash();
     store.crash();
 }
 
-/// A machine whose log has one record per write, and the offsets at which the writes end.
+/// Writes ten entries, one per write, and crashes. Returns the disk, the store and the end offset of each write.
 async fn ten_entries(seed: u64) -> (SimDisk, SimStore, Vec<u64>) {
     let (disk, store) = (SimDisk::new(seed), SimStore::new(seed));
     let storage = open(&disk, &store).await.unwrap();
@@ -47,12 +47,12 @@ async fn ten_entries(seed: u64) -> (SimDisk, SimStore, Vec<u64>) {
         append(&storage.group(GROUP), vec![entry(1, index, 100)]).await.unwrap();
         ends.push(storage.stats().log_bytes);
     }
-    // Not closed: the last write could have been torn.
-    restart_later(&disk, &store);
+    // The log is not closed, so the next start cannot rule out that the last write was torn.
+    cut_power(&disk, &store);
     (disk, store, ends)
 }
 
-/// Fills a group as maintenance would: checkpoint, snapshot, purge, and entries after them.
+/// Fills a group as a running node would: entries, a checkpoint, a snapshot, a purge and a second checkpoint.
 async fn fill(group: &GroupStorage) {
     append(group, (0..20).map(|index| block(1, index, 200)).collect()).await.unwrap();
     let rows = vec![(b"a".to_vec(), Some(b"1".to_vec())), (b"b".to_vec(), Some(vec![3; 90_000]))];

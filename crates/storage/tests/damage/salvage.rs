@@ -1,7 +1,7 @@
-//! A salvage opens any damaged log, and changes nothing until it is accepted.
+//! Tests that a salvage opens a damaged log and changes nothing until it is accepted.
 
-use crate::support::{GROUP, all, append, block, body, eventually, id};
-use crate::{open, restart_later, segment};
+use crate::support::{GROUP, append, block, body, eventually, id, read_all};
+use crate::{cut_power, open, segment};
 use bytes::Bytes;
 use quorate_storage::{Checkpoint, SimDisk, SimStore, Storage};
 
@@ -9,7 +9,8 @@ const ENTRIES: u64 = 100;
 const CHECKPOINT: u64 = 49;
 const LOST: Bytes = Bytes::from_static(b"lost");
 
-/// A stopped machine whose log has three segments. All blocks are alive, and the checkpoint is in the second segment.
+/// Returns a disk and a store with a closed log of three segments. All blocks are live, and the checkpoint is in the
+/// second segment.
 async fn three_segments() -> (SimDisk, SimStore) {
     let (disk, store) = (SimDisk::new(5), SimStore::new(5));
     let storage = open(&disk, &store).await.unwrap();
@@ -24,7 +25,7 @@ async fn three_segments() -> (SimDisk, SimStore) {
     let indexes = || disk.files().iter().filter(|(path, ..)| path.ends_with(".idx")).count();
     eventually("both closed segments have an index", || indexes() == 2).await;
     storage.close().await;
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     (disk, store)
 }
 
@@ -33,28 +34,28 @@ async fn remove(disk: &SimDisk, path: &str) {
     disk.mount().sync_dir("log").await.unwrap();
 }
 
-/// Salvages twice, accepts the second salvage, and checks the log after a restart. Returns how many entries were kept, reported as cut off,
-/// and replaced.
+/// Salvages twice, accepts the second salvage, and checks the log after a restart. Returns the numbers of retained,
+/// discarded and replaced entries.
 async fn recover(disk: &SimDisk, store: &SimStore) -> (u64, u64, usize) {
     let mut losses = Vec::new();
     for accept in [false, true] {
-        assert!(open(disk, store).await.is_err_and(|error| error.is_damage()), "the damage is forgotten");
-        restart_later(disk, store);
-        let (storage, cut) = Storage::salvage(disk.mount(), store.mount()).await.unwrap();
+        assert!(open(disk, store).await.is_err_and(|error| error.is_damage()), "open must report damage");
+        cut_power(disk, store);
+        let (storage, discarded) = Storage::salvage(disk.mount(), store.mount()).await.unwrap();
         storage.group(GROUP).verify_after(None).await.unwrap();
-        let damaged = storage.damaged();
-        losses.push((cut[&GROUP], damaged.iter().map(|entry| entry.id.index).collect::<Vec<_>>()));
+        let damaged = storage.log().damaged();
+        losses.push((discarded[&GROUP], damaged.iter().map(|entry| entry.id.index).collect::<Vec<_>>()));
         if accept {
             storage.accept_salvage().await.unwrap();
             for entry in &damaged {
-                storage.replace(entry, LOST).await.unwrap();
+                storage.log().replace(entry, LOST).await.unwrap();
             }
         }
         storage.close().await;
-        restart_later(disk, store);
+        cut_power(disk, store);
     }
     assert_eq!(losses[0], losses[1], "a salvage that was not accepted has changed the log");
-    let (cut, replaced) = losses.remove(0);
+    let (discarded, replaced) = losses.remove(0);
 
     let storage = open(disk, store).await.unwrap();
     let group = storage.group(GROUP);
@@ -65,8 +66,8 @@ async fn recover(disk: &SimDisk, store: &SimStore) -> (u64, u64, usize) {
         assert_eq!(group.entry(index).await.unwrap(), Some(expected), "entry {index}");
     }
     append(&group, vec![block(2, kept, 400)]).await.unwrap();
-    assert_eq!(all(&group).await.len() as u64, kept - CHECKPOINT);
-    (kept, cut, replaced.len())
+    assert_eq!(read_all(&group).await.len() as u64, kept - CHECKPOINT);
+    (kept, discarded, replaced.len())
 }
 
 #[tokio::test]
@@ -105,10 +106,10 @@ async fn blocks_are_reported_as_missing_after_the_row_store_was_rebuilt() {
     let storage = open(&disk, &store).await.unwrap();
     storage.group(GROUP).purge_to_checkpoint().await.unwrap();
     storage.close().await;
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     store.damage();
     remove(&disk, &segment(&disk, 1)).await;
-    // Without a second loss, a normal start would take the missing blocks for dropped ones.
+    // Without further damage, a normal start would succeed and treat the missing blocks as dropped.
     disk.lose_sector(&segment(&disk, 3), 4_096).unwrap();
     assert!(recover(&disk, &store).await.2 >= 36);
 }
@@ -118,18 +119,18 @@ async fn received_blocks_are_kept_when_the_record_of_their_install_is_destroyed(
     let (disk, store) = (SimDisk::new(5), SimStore::new(5));
     let storage = open(&disk, &store).await.unwrap();
     let group = storage.group(GROUP);
-    group.take_block(id(1, 3), body(1, 3, 400)).unwrap();
+    group.receive_block(id(1, 3), body(1, 3, 400)).unwrap();
     group.sync().await.unwrap();
     let install = usize::try_from(storage.stats().log_bytes).unwrap();
     group.install(b"m".to_vec(), id(1, 9), Vec::new(), vec![3]).await.unwrap();
     storage.close().await;
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     (0..4).for_each(|byte| disk.flip_bit(&segment(&disk, 1), install + byte, 0).unwrap());
 
     let (storage, _) = Storage::salvage(disk.mount(), store.mount()).await.unwrap();
     storage.accept_salvage().await.unwrap();
     storage.close().await;
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     let group = open(&disk, &store).await.unwrap().group(GROUP);
     assert_eq!(group.entry(3).await.unwrap(), Some(body(1, 3, 400)));
 }

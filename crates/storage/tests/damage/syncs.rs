@@ -1,7 +1,7 @@
-//! A disk that fails, stalls or is full: what is confirmed is durable, and a failed sync stops everything.
+//! Tests with a failing, stalled or full disk. Confirmed data must be durable, and a failed sync must stop the storage.
 
-use crate::support::{GROUP, all, append, appending, entry, eventually, id};
-use crate::{open, restart_later};
+use crate::support::{GROUP, append, entry, eventually, id, read_all, start_append};
+use crate::{cut_power, open};
 use quorate_storage::{Checkpoint, SimDisk, SimStore, StorageError};
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -12,12 +12,12 @@ async fn rule_12_a_failed_sync_stops_everything_and_is_not_retried() {
     let storage = open(&disk, &store).await.unwrap();
     let group = storage.group(GROUP);
     append(&group, vec![entry(1, 0, 100)]).await.unwrap();
-    // The keeper syncs too, the last one being that of its zeros: the one that fails is to be the writer's.
+    // Wait until the maintenance task has synced its zeros, so that the failing sync is the writer's.
     eventually("zeros are written ahead", || disk.used_bytes() >= 8 << 10 && disk.syncs() == 4).await;
     let mut failed = storage.failed();
     assert!(failed.borrow().is_none());
     disk.fail_sync_after(0);
-    let waiting: Vec<_> = (1..6).map(|index| appending(&group, vec![entry(1, index, 10)])).collect();
+    let waiting: Vec<_> = (1..6).map(|index| start_append(&group, vec![entry(1, index, 10)])).collect();
     for waiting in waiting {
         assert!(waiting.await.unwrap().is_err());
     }
@@ -32,13 +32,13 @@ async fn rule_12_a_failed_sync_stops_everything_and_is_not_retried() {
     assert!(matches!(group.checkpoint(checkpoint).await, Err(StorageError::Stopped(_))));
     storage.close().await;
     assert_eq!(disk.syncs(), syncs, "a failed sync was retried");
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     let storage = open(&disk, &store).await.unwrap();
-    assert_eq!(all(&storage.group(GROUP)).await[0], entry(1, 0, 100));
+    assert_eq!(read_all(&storage.group(GROUP)).await[0], entry(1, 0, 100));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_confirmed_beside_a_failing_sync_of_zeros_is_durable() {
+async fn confirmed_entries_are_durable_when_prefill_sync_fails() {
     for syncs in 0..40 {
         for seed in 0..8 {
             let (disk, store) = (SimDisk::new(seed), SimStore::new(seed));
@@ -49,36 +49,36 @@ async fn what_is_confirmed_beside_a_failing_sync_of_zeros_is_durable() {
             while append(&storage.group(GROUP), vec![entry(1, confirmed, 300)]).await.is_ok() {
                 confirmed += 1;
             }
-            restart_later(&disk, &store);
+            cut_power(&disk, &store);
             let storage = open(&disk, &store).await.unwrap();
-            let found = all(&storage.group(GROUP)).await.len() as u64;
+            let found = read_all(&storage.group(GROUP)).await.len() as u64;
             assert!(found >= confirmed, "seed {seed}, {syncs} syncs: {confirmed} confirmed, {found} found");
         }
     }
 }
 
 #[tokio::test]
-async fn a_process_that_dies_of_a_failed_sync_before_it_can_say_so_leaves_a_log_that_is_written_anew() {
+async fn log_is_rewritten_after_unreported_sync_failure() {
     for steps in 0..40 {
         let (disk, store) = (SimDisk::new(steps), SimStore::new(steps));
         let storage = open(&disk, &store).await.unwrap();
         append(&storage.group(GROUP), vec![entry(1, 0, 100)]).await.unwrap();
-        // The keeper syncs too: the sync that fails is to be the writer's.
+        // Wait until the maintenance task has synced its zeros, so that the failing sync is the writer's.
         eventually("zeros are written ahead", || disk.used_bytes() >= 8 << 10 && disk.syncs() == 4).await;
         disk.fail_sync_after(0);
-        let write = appending(&storage.group(GROUP), vec![entry(1, 1, 100)]);
+        let write = start_append(&storage.group(GROUP), vec![entry(1, 1, 100)]);
         drop(write);
         for _ in 0..steps {
             tokio::task::yield_now().await;
         }
-        // The page cache stays, with what will never be written.
+        // The page cache survives, including bytes that will never be written to disk.
         disk.kill();
         let storage = open(&disk, &store).await.unwrap_or_else(|error| panic!("{steps} steps: {error}"));
-        let found = all(&storage.group(GROUP)).await.len() as u64;
+        let found = read_all(&storage.group(GROUP)).await.len() as u64;
         append(&storage.group(GROUP), vec![entry(2, found, 100)]).await.unwrap();
-        restart_later(&disk, &store);
+        cut_power(&disk, &store);
         let storage = open(&disk, &store).await.unwrap_or_else(|error| panic!("{steps} steps: {error}"));
-        assert_eq!(all(&storage.group(GROUP)).await.len() as u64, found + 1, "{steps} steps");
+        assert_eq!(read_all(&storage.group(GROUP)).await.len() as u64, found + 1, "{steps} steps");
     }
 }
 
@@ -95,21 +95,21 @@ async fn a_full_disk_confirms_nothing_that_does_not_fit() {
     }
     assert!(confirmed > 50, "only {confirmed}");
     assert!(storage.failed().borrow().is_some());
-    restart_later(&disk, &store);
+    cut_power(&disk, &store);
     disk.set_capacity(1 << 30);
     let storage = open(&disk, &store).await.unwrap();
     let group = storage.group(GROUP);
-    let found = all(&group).await;
+    let found = read_all(&group).await;
     assert!(found.len() as u64 >= confirmed);
     append(&group, vec![entry(1, found.len() as u64, 900)]).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_stalled_disk_confirms_when_it_goes_on() {
+async fn append_is_confirmed_after_stalled_disk_resumes() {
     let (disk, store) = (SimDisk::new(3), SimStore::new(3));
     let storage = open(&disk, &store).await.unwrap();
     disk.stall(true);
-    let mut waiting = appending(&storage.group(GROUP), vec![entry(1, 0, 10)]);
+    let mut waiting = start_append(&storage.group(GROUP), vec![entry(1, 0, 10)]);
     for _ in 0..100 {
         tokio::task::yield_now().await;
     }
@@ -119,8 +119,8 @@ async fn a_stalled_disk_confirms_when_it_goes_on() {
 }
 
 #[tokio::test]
-async fn a_sync_that_fails_for_want_of_room_is_a_failed_sync() {
-    // Of the keeper or of the writer.
+async fn out_of_space_during_sync_is_a_failed_sync() {
+    // Depending on `syncs`, the failing sync is the writer's or the maintenance task's.
     for syncs in 0..8 {
         let (disk, store) = (SimDisk::new(3), SimStore::new(3));
         let storage = open(&disk, &store).await.unwrap();
@@ -138,24 +138,24 @@ async fn a_sync_that_fails_for_want_of_room_is_a_failed_sync() {
     }
 }
 
-/// What the next start reports is still there after a power cut.
+/// Checks that the entries that the next start finds also survive a power cut.
 async fn check_start_is_durable(disk: &SimDisk, store: &SimStore, what: &str) {
     let storage = open(disk, store).await.unwrap();
-    let found = all(&storage.group(GROUP)).await;
+    let found = read_all(&storage.group(GROUP)).await;
     assert!(!found.is_empty(), "{what}");
-    restart_later(disk, store);
+    cut_power(disk, store);
     let storage = open(disk, store).await.unwrap();
-    assert_eq!(all(&storage.group(GROUP)).await, found, "{what}");
+    assert_eq!(read_all(&storage.group(GROUP)).await, found, "{what}");
 }
 
 #[tokio::test]
-async fn what_a_start_reports_after_one_whose_sync_failed_is_durable() {
+async fn replayed_entries_are_durable_after_sync_failure_in_previous_start() {
     for (syncs, operations) in (0..3).flat_map(|syncs| (0..8).map(move |operations| (syncs, operations))) {
         let (disk, store) = (SimDisk::new(operations), SimStore::new(operations));
         let storage = open(&disk, &store).await.unwrap();
         append(&storage.group(GROUP), vec![entry(1, 0, 100)]).await.unwrap();
         match operations {
-            // The failed sync is noted already.
+            // In this case the first process already had a failed sync.
             0 => disk.fail_sync_after(0),
             operations => disk.cut_power_after(operations - 1),
         }

@@ -1,6 +1,6 @@
-//! What the tests of this crate share: machines that can be restarted, and short ways to say things.
+//! Helpers for this crate's tests: restartable hosts, test entries and a seeded random number generator.
 
-#![allow(dead_code, reason = "each test binary uses its own part")]
+#![allow(dead_code, reason = "each test binary uses only some of the helpers")]
 
 use bytes::Bytes;
 use quorate_storage::{
@@ -15,13 +15,13 @@ use tokio::sync::oneshot;
 
 pub(crate) const GROUP: GroupId = GroupId::new(7);
 
-/// A computer with a disk, whose broker can be ended and started again.
-pub(crate) enum Machine {
+/// A real or simulated disk and row store on which a storage can be stopped and restarted.
+pub(crate) enum Host {
     Real(TempDir, OsDisk),
     Simulated(SimDisk, SimStore),
 }
 
-impl Machine {
+impl Host {
     pub(crate) fn real() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let disk = OsDisk::open(directory.path()).unwrap();
@@ -32,7 +32,7 @@ impl Machine {
         Self::Simulated(SimDisk::new(seed), SimStore::new(seed))
     }
 
-    /// Disk and store, as the next process finds them.
+    /// Returns the disk and the store for a new process.
     pub(crate) fn mount(&self) -> (Arc<dyn Disk>, Arc<dyn OpenStore>) {
         match self {
             Self::Simulated(disk, store) => (disk.mount(), store.mount()),
@@ -47,7 +47,7 @@ impl Machine {
         Storage::open(disk, store, options.clone()).await.unwrap()
     }
 
-    /// Ends the broker in good order and starts it again.
+    /// Closes the storage cleanly and opens it again.
     pub(crate) async fn restart(&self, storage: Storage, options: &StorageOptions) -> Storage {
         storage.close().await;
         drop(storage);
@@ -55,11 +55,11 @@ impl Machine {
     }
 }
 
-/// Small files, so that a test sees many of them.
-pub(crate) fn small() -> StorageOptions {
+/// Returns options with small segments, so that a test fills many of them.
+pub(crate) fn small_options() -> StorageOptions {
     StorageOptions {
         segment_bytes: 16 << 10,
-        window_bytes: 8 << 10,
+        cache_bytes: 8 << 10,
         write_bytes_max: 4 << 10,
         zero_ahead_bytes: 8 << 10,
         spare_segments: 2,
@@ -71,7 +71,7 @@ pub(crate) fn id(term: u64, index: u64) -> LogId {
     LogId { term, index }
 }
 
-/// An entry whose bytes tell where it belongs.
+/// Creates an entry whose bytes are derived from its term and index.
 pub(crate) fn entry(term: u64, index: u64, len: usize) -> Record {
     Record { id: id(term, index), block: false, bytes: body(term, index, len) }
 }
@@ -91,13 +91,15 @@ pub(crate) fn row(key: &str, value: &str) -> Row {
     Row { key: key.into(), value: value.into() }
 }
 
-/// Appends and waits until it is durable.
+/// Appends records and waits until they are durable.
 pub(crate) async fn append(group: &GroupStorage, records: Vec<Record>) -> io::Result<()> {
-    appending(group, records).await.unwrap_or_else(|_| Err(io::Error::other("never answered")))
+    start_append(group, records)
+        .await
+        .unwrap_or_else(|_| Err(io::Error::other("the callback was never called")))
 }
 
-/// Appends and returns the answer to come.
-pub(crate) fn appending(group: &GroupStorage, records: Vec<Record>) -> oneshot::Receiver<io::Result<()>> {
+/// Appends records without waiting. The returned channel receives the result when they are durable.
+pub(crate) fn start_append(group: &GroupStorage, records: Vec<Record>) -> oneshot::Receiver<io::Result<()>> {
     let (sender, receiver) = oneshot::channel();
     let done = Box::new(move |result| drop(sender.send(result)));
     if let Err(error) = group.append(records, done) {
@@ -108,15 +110,15 @@ pub(crate) fn appending(group: &GroupStorage, records: Vec<Record>) -> oneshot::
     receiver
 }
 
-/// Every entry that Raft may read.
-pub(crate) async fn all(group: &GroupStorage) -> Vec<Record> {
+/// Reads all unpurged entries.
+pub(crate) async fn read_all(group: &GroupStorage) -> Vec<Record> {
     let from = group.purged().map_or(0, |purged| purged.index + 1);
     let Some(last) = group.last() else { return Vec::new() };
-    let from = if group.purged().is_none() { first(group, from, last.index).await } else { from };
+    let from = if group.purged().is_none() { first_index(group, from, last.index).await } else { from };
     group.read(from, last.index + 1, usize::MAX).await.unwrap()
 }
 
-async fn first(group: &GroupStorage, from: u64, last: u64) -> u64 {
+async fn first_index(group: &GroupStorage, from: u64, last: u64) -> u64 {
     for index in from..=last {
         if !group.read(index, index + 1, usize::MAX).await.unwrap().is_empty() {
             return index;
@@ -125,7 +127,7 @@ async fn first(group: &GroupStorage, from: u64, last: u64) -> u64 {
     last + 1
 }
 
-/// Waits until `condition` holds, at most 20 seconds.
+/// Waits until `condition` holds. Panics with `what` after 20 seconds.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
     while !condition() {
@@ -134,10 +136,10 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
     }
 }
 
-/// A small seeded generator (SplitMix64), so that a seed tells a test's whole story.
-pub(crate) struct Dice(u64);
+/// A small seeded random number generator (SplitMix64), so that a test can be reproduced from its seed.
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }

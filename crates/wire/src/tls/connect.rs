@@ -1,7 +1,7 @@
-//! Connecting with TLS.
+//! The client side of TLS.
 
 use super::files::{self, ClientFiles, Contents};
-use super::reload::{Made, Reloaded};
+use super::reload::{Loaded, Reloader};
 use super::{TlsError, protocols, provider};
 use crate::net::{AddressError, ChannelOptions, Connect, endpoint};
 use crate::tcp::{self, TcpNet};
@@ -18,28 +18,29 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::Channel;
 
-/// Whom to trust, and what to show, when connecting. Cheap to clone.
+/// The trusted certificate authorities and the optional client certificate for outgoing connections. Cheap to clone.
 #[derive(Clone)]
-pub struct ClientTls(Arc<Reloaded<ClientConfig>>);
+pub struct ClientTls(Arc<Reloader<ClientConfig>>);
 
-/// TCP with TLS: the other end must show a certificate of the given authorities that names the host which was dialled.
+/// TCP with TLS. The server must present a certificate for the dialled host name, issued by a trusted authority.
 #[derive(Clone)]
 pub struct TlsNet(ClientTls);
 
 impl ClientTls {
-    /// Reads the files; they are read again when they change. Needs a running tokio.
+    /// Loads the files, and reloads them whenever they change. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
+    /// [`TlsError`] if a file is unreadable or invalid.
     pub fn new(files: ClientFiles) -> Result<Self, TlsError> {
-        let reloaded = Arc::new(Reloaded::new(files.paths(), move |contents| make(&files, contents))?);
-        reloaded.follow();
-        Ok(Self(reloaded))
+        let reloader =
+            Arc::new(Reloader::new(files.paths(), move |contents| build_config(&files, contents))?);
+        reloader.spawn_watcher();
+        Ok(Self(reloader))
     }
 }
 
 impl TlsNet {
-    /// With these certificates.
+    /// Creates a network that connects with these certificates.
     #[must_use]
     pub fn new(tls: ClientTls) -> Self {
         Self(tls)
@@ -52,16 +53,16 @@ impl fmt::Debug for TlsNet {
     }
 }
 
-fn make(of: &ClientFiles, contents: &Contents) -> Result<Made<ClientConfig>, TlsError> {
+fn build_config(settings: &ClientFiles, contents: &Contents) -> Result<Loaded<ClientConfig>, TlsError> {
     let unusable = |path: &std::path::Path, error: rustls::Error| TlsError::Unusable {
         path: path.to_owned(),
         why: error.to_string(),
     };
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(&of.ca, error))?
-        .with_root_certificates(files::authorities(contents, &of.ca)?);
-    let (mut config, expiry) = match &of.own {
+        .map_err(|error| unusable(&settings.ca, error))?
+        .with_root_certificates(files::authorities(contents, &settings.ca)?);
+    let (mut config, expiry) = match &settings.identity {
         None => (builder.with_no_client_auth(), None),
         Some(own) => {
             let certificates = files::certificates(contents, &own.cert)?;
@@ -73,7 +74,7 @@ fn make(of: &ClientFiles, contents: &Contents) -> Result<Made<ClientConfig>, Tls
         }
     };
     config.alpn_protocols = protocols();
-    Ok(Made { value: Arc::new(config), expiry })
+    Ok(Loaded { value: Arc::new(config), expiry })
 }
 
 impl Connect for TlsNet {
@@ -96,7 +97,10 @@ async fn dial(tls: ClientTls, uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStrea
     let stream = connector.connect(name, stream).await.map_err(|error| {
         io::Error::new(
             error.kind(),
-            format!("no TLS with {uri}: {error}", uri = uri.authority().map_or("", |a| a.as_str())),
+            format!(
+                "TLS handshake with {uri} failed: {error}",
+                uri = uri.authority().map_or("", |a| a.as_str())
+            ),
         )
     })?;
     Ok(TokioIo::new(stream))

@@ -1,46 +1,46 @@
-//! Why certificates cannot be used.
+//! Errors from loading certificates and keys.
 
 use std::io;
 use std::path::PathBuf;
 use thiserror::Error;
 
-/// A certificate or key that does not work. No message holds anything of a key.
+/// A certificate or key cannot be used. The error messages never include key material.
 #[derive(Debug, Error)]
 pub enum TlsError {
     /// The file cannot be read.
     #[error("cannot read {path}: {source}", path = path.display())]
     Unreadable {
-        /// Which file.
+        /// Path of the file.
         path: PathBuf,
-        /// The system's reason.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The file holds no certificate.
-    #[error("{path} holds no certificate: give a file in PEM with a section BEGIN CERTIFICATE", path = path.display())]
+    /// The file contains no certificate.
+    #[error("{path} contains no certificate: expected a PEM file with a BEGIN CERTIFICATE section", path = path.display())]
     NoCertificate {
-        /// Which file.
+        /// Path of the file.
         path: PathBuf,
     },
-    /// The file holds no private key.
-    #[error("{path} holds no private key: give a file in PEM with a section BEGIN PRIVATE KEY", path = path.display())]
+    /// The file contains no private key.
+    #[error("{path} contains no private key: expected a PEM file with a BEGIN PRIVATE KEY section", path = path.display())]
     NoKey {
-        /// Which file.
+        /// Path of the file.
         path: PathBuf,
     },
-    /// A certificate does not parse.
-    #[error("a certificate in {path} does not parse: {why}", path = path.display())]
+    /// A certificate cannot be parsed.
+    #[error("cannot parse a certificate in {path}: {why}", path = path.display())]
     Malformed {
-        /// Which file.
+        /// Path of the file.
         path: PathBuf,
-        /// What the parser says.
+        /// The parser's error message.
         why: String,
     },
-    /// Certificate and key do not belong together, or are of a kind that is not supported.
+    /// The certificate does not match the key, or its type is not supported.
     #[error("the certificate {path} cannot be used: {why}", path = path.display())]
     Unusable {
-        /// Which file.
+        /// Path of the file.
         path: PathBuf,
-        /// What TLS says.
+        /// The error message from rustls.
         why: String,
     },
 }

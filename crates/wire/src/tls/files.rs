@@ -1,4 +1,4 @@
-//! Certificates and keys as files.
+//! The paths of certificate and key files, and the parsing of their PEM contents.
 
 use super::TlsError;
 use rustls::RootCertStore;
@@ -8,56 +8,57 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// A certificate with what proves that it is ours.
+/// A certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFiles {
-    /// The certificate, then those between it and its authority, in PEM.
+    /// PEM file with the certificate, followed by any intermediate certificates.
     pub cert: PathBuf,
-    /// Its private key, in PEM.
+    /// PEM file with the private key.
     pub key: PathBuf,
 }
 
-/// What a port needs that speaks TLS.
+/// TLS settings of a listening port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerFiles {
-    /// Shown to whoever connects.
-    pub own: KeyFiles,
-    /// Authorities of the certificates of those who connect; `None`: they need not have any.
+    /// The certificate that the server presents to clients.
+    pub identity: KeyFiles,
+    /// PEM file with the authorities that issue client certificates. `None`: clients are not asked for a certificate.
     pub ca: Option<PathBuf>,
-    /// Whether those without a certificate are turned away. Without `ca` it means nothing.
+    /// Whether clients without a certificate are rejected. Ignored without `ca`.
     pub required: bool,
-    /// Of those with a certificate only who bears one of these names, if there are any: DNS names, the first word of which may be
-    /// `*`, common names, or addresses.
+    /// If not empty, a client's certificate must have one of these names: a DNS name (whose first label may be `*`), a
+    /// common name or an address.
     pub names: Vec<String>,
 }
 
-/// What is needed to connect to a port that speaks TLS.
+/// TLS settings for outgoing connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFiles {
-    /// Authorities of the certificates of those who are connected to.
+    /// PEM file with the authorities that issue server certificates.
     pub ca: PathBuf,
-    /// Shown to them when they ask for it.
-    pub own: Option<KeyFiles>,
+    /// The client certificate, which is presented if the server asks for one.
+    pub identity: Option<KeyFiles>,
 }
 
 impl ServerFiles {
     pub(super) fn paths(&self) -> Vec<PathBuf> {
-        let own = [self.own.cert.clone(), self.own.key.clone()];
-        own.into_iter().chain(self.ca.clone()).collect()
+        let identity = [self.identity.cert.clone(), self.identity.key.clone()];
+        identity.into_iter().chain(self.ca.clone()).collect()
     }
 }
 
 impl ClientFiles {
     pub(super) fn paths(&self) -> Vec<PathBuf> {
-        let own = self.own.iter().flat_map(|own| [own.cert.clone(), own.key.clone()]);
-        [self.ca.clone()].into_iter().chain(own).collect()
+        let identity =
+            self.identity.iter().flat_map(|identity| [identity.cert.clone(), identity.key.clone()]);
+        [self.ca.clone()].into_iter().chain(identity).collect()
     }
 }
 
-/// What was read of each file.
+/// The contents of each file, by path.
 pub(super) type Contents = BTreeMap<PathBuf, Vec<u8>>;
 
-/// Reads all of them.
+/// Reads all files in `paths`.
 pub(super) fn read(paths: &[PathBuf]) -> Result<Contents, TlsError> {
     let read = |path: &PathBuf| match std::fs::read(path) {
         Ok(bytes) => Ok((path.clone(), bytes)),
@@ -84,7 +85,7 @@ pub(super) fn certificates(
 }
 
 pub(super) fn key(contents: &Contents, path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    // What the parser says of a key is not repeated.
+    // Drop the parser's error, because it could quote the key.
     PrivateKeyDer::from_pem_slice(content(contents, path))
         .map_err(|_| TlsError::NoKey { path: path.to_owned() })
 }
@@ -99,7 +100,7 @@ pub(super) fn authorities(contents: &Contents, path: &Path) -> Result<RootCertSt
     Ok(roots)
 }
 
-/// When the first of these certificates is over, in seconds since 1970.
+/// The earliest expiry time of these certificates, in seconds since the Unix epoch.
 pub(super) fn expiry(certificates: &[CertificateDer<'_>]) -> Option<i64> {
     let end = |der: &CertificateDer<'_>| {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;

@@ -1,4 +1,4 @@
-//! Fuzz targets of what is read of certificates and keys: see docs/fuzzing.md.
+//! Fuzz targets for the parsing of certificates and keys: see docs/development/fuzzing.md.
 
 use super::CertifiedNames;
 use super::files::{Contents, authorities, certificates, expiry, key};
@@ -24,17 +24,17 @@ static CERTIFICATE: LazyLock<(Vec<u8>, String, String)> = LazyLock::new(|| {
 fn fuzz_certificate() {
     run!(|source, seen| {
         let mut der = CERTIFICATE.0.clone();
-        let names = CertifiedNames::of(&CertificateDer::from(der.clone())).unwrap();
+        let names = CertifiedNames::from_der(&CertificateDer::from(der.clone())).unwrap();
         assert_eq!((names.common_name.as_deref(), names.alternative.len()), (Some("shop"), 4));
-        seen.valid();
+        seen.count_valid();
         source.damage(&mut der);
         let damaged = CertificateDer::from(der);
-        let (read, peak) = peak_bytes(|| CertifiedNames::of(&damaged));
-        seen.damaged(read.is_some());
+        let (read, peak) = peak_bytes(|| CertifiedNames::from_der(&damaged));
+        seen.count_damaged(read.is_some());
         assert!(peak <= (64 << 10) + 64 * damaged.len(), "{peak} bytes");
         assert_eq!(expiry(&[damaged]).is_some(), read.is_some());
         if let Some(read) = read {
-            let _ = read.are_any_of(&[source.text(), format!("*.{}", source.text())]);
+            let _ = read.matches_any(&[source.text(), format!("*.{}", source.text())]);
         }
     });
 }
@@ -49,14 +49,14 @@ fn damaged(source: &mut Source<'_>, pem: &str) -> Contents {
 fn fuzz_pem() {
     run!(|source, seen| {
         let (_, certificate, private) = &*CERTIFICATE;
-        seen.valid();
+        seen.count_valid();
         let path = Path::new("file");
         let contents = damaged(source, certificate);
         let read = certificates(&contents, path);
-        seen.damaged(read.is_ok());
+        seen.count_damaged(read.is_ok());
         let trusted = authorities(&contents, path);
         assert!(read.is_ok() || trusted.is_err());
         let wrong = key(&damaged(source, private), path);
-        seen.damaged(wrong.is_ok());
+        seen.count_damaged(wrong.is_ok());
     });
 }

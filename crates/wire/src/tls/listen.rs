@@ -2,8 +2,8 @@
 
 use super::files::{self, Contents, ServerFiles};
 use super::names::CertifiedNames;
-use super::plain;
-use super::reload::{Made, Reloaded};
+use super::plaintext;
+use super::reload::{Loaded, Reloader};
 use super::{TlsError, protocols, provider};
 use crate::net::Connection;
 use rustls::ServerConfig;
@@ -18,26 +18,27 @@ use tokio_rustls::server::TlsStream;
 /// The certificate of a port, and the client certificates that it accepts. Cheap to clone.
 #[derive(Clone)]
 pub struct ServerTls {
-    reloaded: Arc<Reloaded<ServerConfig>>,
+    reloader: Arc<Reloader<ServerConfig>>,
     names: Arc<Vec<String>>,
 }
 
 impl ServerTls {
-    /// Reads the files; they are read again when they change. Needs a running tokio.
+    /// Loads the files, and reloads them whenever they change. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
+    /// [`TlsError`] if a file is unreadable or invalid.
     pub fn new(files: ServerFiles) -> Result<Self, TlsError> {
         let names = Arc::new(files.names.clone());
-        let reloaded = Arc::new(Reloaded::new(files.paths(), move |contents| make(&files, contents))?);
-        reloaded.follow();
-        Ok(Self { reloaded, names })
+        let reloader =
+            Arc::new(Reloader::new(files.paths(), move |contents| build_config(&files, contents))?);
+        reloader.spawn_watcher();
+        Ok(Self { reloader, names })
     }
 
     /// When the port's certificate expires, in seconds since 1970.
     #[must_use]
     pub fn expiry(&self) -> Option<i64> {
-        self.reloaded.expiry()
+        self.reloader.expiry()
     }
 
     /// Performs the handshake. The caller must limit its duration and the bytes that it reads.
@@ -46,49 +47,52 @@ impl ServerTls {
     /// If the client speaks plain text, the handshake fails, or the client's certificate has none of the required names.
     pub async fn accept(self, connection: Connection) -> io::Result<Connection> {
         let remote = connection.info().remote;
-        let connection = plain::refuse(connection).await?;
-        let stream = TlsAcceptor::from(self.reloaded.current()).accept(connection).await?;
-        let names = certified(&stream);
-        if !self.names.is_empty() && !names.as_ref().is_some_and(|names| names.are_any_of(&self.names)) {
-            return Err(self.stranger(remote, names.as_ref()));
+        let connection = plaintext::require_tls(connection).await?;
+        let stream = TlsAcceptor::from(self.reloader.current()).accept(connection).await?;
+        let names = client_names(&stream);
+        if !self.names.is_empty() && !names.as_ref().is_some_and(|names| names.matches_any(&self.names)) {
+            return Err(self.reject_names(remote, names.as_ref()));
         }
-        Ok(Connection::new(stream, remote).certified(names))
+        Ok(Connection::new(stream, remote).with_certified_names(names))
     }
 
-    fn stranger(&self, remote: SocketAddr, names: Option<&CertifiedNames>) -> io::Error {
+    fn reject_names(&self, remote: SocketAddr, names: Option<&CertifiedNames>) -> io::Error {
         let theirs: Vec<&str> = names.iter().flat_map(|names| names.all()).collect();
-        tracing::warn!(%remote, ?theirs, ours = ?self.names, "the certificate bears none of the wanted names");
-        io::Error::new(io::ErrorKind::PermissionDenied, "the certificate bears none of the wanted names")
+        tracing::warn!(%remote, ?theirs, ours = ?self.names, "the client certificate has none of the allowed names");
+        io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "the client certificate has none of the allowed names",
+        )
     }
 }
 
-fn certified(stream: &TlsStream<plain::Begun>) -> Option<CertifiedNames> {
+fn client_names(stream: &TlsStream<plaintext::PeekedConnection>) -> Option<CertifiedNames> {
     let (_, session) = stream.get_ref();
-    session.peer_certificates().and_then(|chain| chain.first()).and_then(CertifiedNames::of)
+    session.peer_certificates().and_then(|chain| chain.first()).and_then(CertifiedNames::from_der)
 }
 
-fn make(of: &ServerFiles, contents: &Contents) -> Result<Made<ServerConfig>, TlsError> {
+fn build_config(settings: &ServerFiles, contents: &Contents) -> Result<Loaded<ServerConfig>, TlsError> {
     let unusable = |path: &std::path::Path, why: String| TlsError::Unusable { path: path.to_owned(), why };
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(&of.own.cert, error.to_string()))?;
-    let builder = match &of.ca {
+        .map_err(|error| unusable(&settings.identity.cert, error.to_string()))?;
+    let builder = match &settings.ca {
         None => builder.with_no_client_auth(),
         Some(ca) => {
             let roots = Arc::new(files::authorities(contents, ca)?);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
-            let verifier = if of.required { verifier } else { verifier.allow_unauthenticated() };
+            let verifier = if settings.required { verifier } else { verifier.allow_unauthenticated() };
             let verifier = verifier.build().map_err(|error| unusable(ca, error.to_string()))?;
             builder.with_client_cert_verifier(verifier)
         }
     };
-    let certificates = files::certificates(contents, &of.own.cert)?;
+    let certificates = files::certificates(contents, &settings.identity.cert)?;
     let expiry = files::expiry(&certificates);
     let mut config = builder
-        .with_single_cert(certificates, files::key(contents, &of.own.key)?)
-        .map_err(|error| unusable(&of.own.cert, error.to_string()))?;
+        .with_single_cert(certificates, files::key(contents, &settings.identity.key)?)
+        .map_err(|error| unusable(&settings.identity.cert, error.to_string()))?;
     config.alpn_protocols = protocols();
-    Ok(Made { value: Arc::new(config), expiry })
+    Ok(Loaded { value: Arc::new(config), expiry })
 }
 
 impl fmt::Debug for ServerTls {

@@ -1,7 +1,7 @@
 //! TLS for accepted connections ([`ServerTls`]) and for outgoing ones ([`TlsNet`]).
 //!
-//! Only rustls with ring is used, TLS 1.2 and 1.3. Certificates are files in PEM; when they change they are read again, without a
-//! restart, and count from the next connection on.
+//! The implementation is rustls with ring, and supports TLS 1.2 and 1.3. Certificates are PEM files. Changed files are
+//! reloaded without a restart and apply to new connections.
 
 mod connect;
 mod error;
@@ -10,7 +10,7 @@ mod files;
 mod fuzz;
 mod listen;
 mod names;
-mod plain;
+mod plaintext;
 mod reload;
 
 pub use connect::{ClientTls, TlsNet};
@@ -22,7 +22,7 @@ pub use names::CertifiedNames;
 use rustls::crypto::{CryptoProvider, ring};
 use std::sync::Arc;
 
-/// The one set of algorithms, chosen here and not by whatever else the program links.
+/// The crypto provider. It is chosen explicitly so that it does not depend on which other crates are linked.
 #[expect(
     deprecated,
     reason = "rustls advises against ring because ring has no post-quantum algorithms, and offers only a C library instead"
@@ -31,7 +31,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// HTTP/2, as gRPC is spoken.
+/// The ALPN protocols: only HTTP/2, which gRPC requires.
 fn protocols() -> Vec<Vec<u8>> {
     vec![b"h2".to_vec()]
 }

@@ -1,52 +1,52 @@
-//! Who a certificate is about.
+//! Extracts the names from a certificate and matches them against a list of allowed names.
 
 use rustls::pki_types::CertificateDer;
 use std::net::IpAddr;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The names in a certificate that was verified: of the other end of a connection.
+/// The names in the verified certificate of the other end of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertifiedNames {
-    /// Its subject's common name.
+    /// The common name of the certificate's subject.
     pub common_name: Option<String>,
-    /// Its alternative names, in its order: DNS names, addresses of mail, URIs, addresses.
+    /// The subject alternative names, in certificate order: DNS names, email addresses, URIs and IP addresses.
     pub alternative: Vec<String>,
 }
 
 impl CertifiedNames {
-    /// `None`: the certificate does not parse, though it was verified.
-    pub(super) fn of(der: &CertificateDer<'_>) -> Option<Self> {
+    /// Extracts the names. Returns `None` if the certificate cannot be parsed, even though it was verified.
+    pub(super) fn from_der(der: &CertificateDer<'_>) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let common_name = certificate.subject().iter_common_name().next();
         let common_name = common_name.and_then(|name| name.as_str().ok()).map(str::to_owned);
         let mut alternative = Vec::new();
         if let Ok(Some(extension)) = certificate.subject_alternative_name() {
-            alternative.extend(extension.value.general_names.iter().filter_map(text));
+            alternative.extend(extension.value.general_names.iter().filter_map(name_to_string));
         }
         Some(Self { common_name, alternative })
     }
 
-    /// All of them, the common name first.
+    /// All names, starting with the common name.
     pub fn all(&self) -> impl Iterator<Item = &str> {
         self.common_name.iter().chain(&self.alternative).map(String::as_str)
     }
 
-    /// Whether one of them is wanted. A first word `*` stands for any one word.
+    /// Whether any name matches one of the patterns. A leading `*` label matches exactly one label.
     #[must_use]
-    pub fn are_any_of(&self, wanted: &[String]) -> bool {
-        self.all().any(|name| wanted.iter().any(|wanted| is(name, wanted)))
+    pub fn matches_any(&self, wanted: &[String]) -> bool {
+        self.all().any(|name| wanted.iter().any(|wanted| matches_pattern(name, wanted)))
     }
 }
 
-fn is(name: &str, wanted: &str) -> bool {
+fn matches_pattern(name: &str, wanted: &str) -> bool {
     match (wanted.strip_prefix("*."), name.split_once('.')) {
         (Some(wanted), Some((first, rest))) => !first.is_empty() && rest.eq_ignore_ascii_case(wanted),
         _ => name.eq_ignore_ascii_case(wanted),
     }
 }
 
-fn text(name: &GeneralName<'_>) -> Option<String> {
+fn name_to_string(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => {
             Some((*name).to_owned())
@@ -65,18 +65,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_is_one_word() {
+    fn wildcard_matches_exactly_one_label() {
         let names = CertifiedNames {
             common_name: Some("shop".to_owned()),
             alternative: vec!["n1.quorate.internal".to_owned(), "10.0.0.1".to_owned()],
         };
         for wanted in ["shop", "N1.quorate.internal", "*.quorate.internal", "10.0.0.1"] {
-            assert!(names.are_any_of(&[wanted.to_owned()]), "{wanted}");
+            assert!(names.matches_any(&[wanted.to_owned()]), "{wanted}");
         }
         for wanted in
             ["", "quorate.internal", "*.internal", "*", "n2.quorate.internal", "*.n1.quorate.internal"]
         {
-            assert!(!names.are_any_of(&[wanted.to_owned()]), "{wanted}");
+            assert!(!names.matches_any(&[wanted.to_owned()]), "{wanted}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is made of files, and made anew when they change.
+//! Builds a TLS configuration from files, and rebuilds it when the files change.
 
 use super::TlsError;
 use super::files::{Contents, read};
@@ -6,82 +6,82 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-/// The files are looked at so often. They are small, and a new certificate is put there long before the old one ends.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How often the files are checked for changes. They are small, and a certificate is replaced long before it expires.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-type Make<T> = Box<dyn Fn(&Contents) -> Result<Made<T>, TlsError> + Send + Sync>;
+type BuildFn<T> = Box<dyn Fn(&Contents) -> Result<Loaded<T>, TlsError> + Send + Sync>;
 
-/// What was made, and when the certificate in it is over.
-pub(super) struct Made<T> {
+/// A configuration and the expiry time of its certificate.
+pub(super) struct Loaded<T> {
     pub(super) value: Arc<T>,
-    /// In seconds since 1970.
+    /// In seconds since the Unix epoch.
     pub(super) expiry: Option<i64>,
 }
 
-/// Always the newest that works: files that are half written, or do not belong together, change nothing.
-pub(super) struct Reloaded<T> {
+/// Holds the newest valid configuration. Files that are partly written or do not match each other are ignored.
+pub(super) struct Reloader<T> {
     paths: Vec<PathBuf>,
-    make: Make<T>,
-    made: RwLock<Made<T>>,
-    /// What was looked at last, good or bad, so that what is bad is told once.
+    build: BuildFn<T>,
+    loaded: RwLock<Loaded<T>>,
+    /// The contents that were last read, valid or not, so that invalid files are logged only once.
     seen: Mutex<Contents>,
 }
 
-impl<T: Send + Sync + 'static> Reloaded<T> {
-    /// Reads the files.
+impl<T: Send + Sync + 'static> Reloader<T> {
+    /// Reads the files and builds the first configuration.
     pub(super) fn new(
         paths: Vec<PathBuf>,
-        make: impl Fn(&Contents) -> Result<Made<T>, TlsError> + Send + Sync + 'static,
+        build: impl Fn(&Contents) -> Result<Loaded<T>, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         let contents = read(&paths)?;
-        let made = make(&contents)?;
-        Ok(Self { paths, make: Box::new(make), made: RwLock::new(made), seen: Mutex::new(contents) })
+        let loaded = build(&contents)?;
+        Ok(Self { paths, build: Box::new(build), loaded: RwLock::new(loaded), seen: Mutex::new(contents) })
     }
 
     pub(super) fn current(&self) -> Arc<T> {
-        Arc::clone(&self.made.read().unwrap_or_else(PoisonError::into_inner).value)
+        Arc::clone(&self.loaded.read().unwrap_or_else(PoisonError::into_inner).value)
     }
 
     pub(super) fn expiry(&self) -> Option<i64> {
-        self.made.read().unwrap_or_else(PoisonError::into_inner).expiry
+        self.loaded.read().unwrap_or_else(PoisonError::into_inner).expiry
     }
 
-    /// Looks once whether the files are others by now.
-    fn look(&self) {
+    /// Reads the files, and rebuilds the configuration if they have changed.
+    fn reload_if_changed(&self) {
         let contents = match read(&self.paths) {
             Ok(contents) => contents,
-            // Often a file that is just being replaced; if not, the old certificate serves until it ends.
-            Err(error) => return tracing::warn!(%error, "certificates were not looked at"),
+            // The file is often just being replaced. If not, the old certificate stays in use until it expires.
+            Err(error) => return tracing::warn!(%error, "cannot check the certificate files for changes"),
         };
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if *seen == contents {
             return;
         }
-        let made = (self.make)(&contents);
+        let loaded = (self.build)(&contents);
         *seen = contents;
-        match made {
-            Ok(made) => {
-                tracing::info!(paths = ?self.paths, expiry = made.expiry, "new certificates count from here on");
-                *self.made.write().unwrap_or_else(PoisonError::into_inner) = made;
+        match loaded {
+            Ok(loaded) => {
+                tracing::info!(paths = ?self.paths, expiry = loaded.expiry, "reloaded the certificates");
+                *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = loaded;
             }
             Err(error) => {
-                tracing::warn!(%error, "the new certificates cannot be used: the former ones stay");
+                tracing::warn!(%error, "the new certificates cannot be used; keeping the previous ones");
             }
         }
     }
 
-    /// Looks now and then, as long as somebody holds it.
-    pub(super) fn follow(self: &Arc<Self>) {
-        tokio::spawn(follow(Arc::downgrade(self)));
+    /// Spawns a task that checks the files periodically, until the last reference to `self` is dropped.
+    pub(super) fn spawn_watcher(self: &Arc<Self>) {
+        tokio::spawn(watch_files(Arc::downgrade(self)));
     }
 }
 
-async fn follow<T: Send + Sync + 'static>(of: Weak<Reloaded<T>>) {
+async fn watch_files<T: Send + Sync + 'static>(weak: Weak<Reloader<T>>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let Some(reloaded) = of.upgrade() else { return };
-        // Files on a network may hang: not on a thread that connections need.
-        if tokio::task::spawn_blocking(move || reloaded.look()).await.is_err() {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(reloader) = weak.upgrade() else { return };
+        // A network file system can hang, so do not read on a thread that serves connections.
+        if tokio::task::spawn_blocking(move || reloader.reload_if_changed()).await.is_err() {
             return;
         }
     }

@@ -1,7 +1,7 @@
-# A Prometheus rule file, also for machines without Kubernetes. docs/alerts.md says what each alert means and what to do.
+# A Prometheus rule file, also for machines without Kubernetes. docs/operations/alerts.md says what each alert means and what to do.
 #
-# One cluster is one (namespace, job). What a subscription's metrics say of its Quorate namespace is `exported_namespace` where
-# Prometheus gives targets a `namespace` of their own, as it does in Kubernetes; a group belongs to one namespace anyway.
+# A cluster is identified by the labels (namespace, job). In Kubernetes, Prometheus adds its own `namespace` label to each
+# target and renames the Quorate namespace in subscription metrics to `exported_namespace`. A group belongs to one Quorate namespace.
 groups:
   - name: quorate
     rules:
@@ -10,16 +10,16 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} does not answer"
-          description: "Its metrics have not been read for two minutes, while other nodes of {{ $labels.job }} were there within the hour."
+          summary: "Node {{ $labels.instance }} is down"
+          description: "Prometheus has not been able to scrape this node of {{ $labels.job }} for two minutes."
 
       - alert: QuorateNodeNotReady
         expr: quorate_ready == 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} runs and is not ready"
-          description: "It does not serve as a voter of all its groups. Its /readyz says why."
+          summary: "Node {{ $labels.instance }} is running but not ready"
+          description: "The node is not serving as a voter in all of its groups. Its /readyz endpoint shows the reason."
 
       - alert: QuorateNodeRestarting
         expr: changes(quorate_start_timestamp_seconds[30m]) > 3
@@ -27,7 +27,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.instance }} keeps restarting"
-          description: "It has started {{ $value }} times within half an hour. The end of its former log says why."
+          description: "The node has started {{ $value }} times in 30 minutes. Check the end of the previous run's log."
 
       - alert: QuorateGroupWithoutLeader
         expr: |
@@ -37,7 +37,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Group {{ $labels.group }} of {{ $labels.job }} has no leader with a majority"
-          description: "Nothing is confirmed and nothing is delivered in the namespace that this group serves."
+          description: "Publishes and deliveries have stopped in the namespace that this group serves."
 
       - alert: QuorateGroupUnderReplicated
         expr: |
@@ -47,7 +47,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Group {{ $labels.group }} of {{ $labels.job }} has fewer replicas than voters"
-          description: "{{ $value }} nodes vote and fewer are there. One more failure may leave no majority."
+          description: "The group has {{ $value }} voters, but fewer nodes report metrics for it. One more failure could make it unavailable."
 
       - alert: QuorateReplicationLagging
         expr: quorate_group_replication_lag_entries > 10000
@@ -55,23 +55,23 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.node }} is behind in group {{ $labels.group }} of {{ $labels.job }}"
-          description: "It lacks {{ $value }} entries and does not catch up: its disk or its network is slower than the load."
+          description: "The node is {{ $value }} log entries behind the leader. Its disk or network may be too slow for the load."
 
-      - alert: QuorateLeadersChange
+      - alert: QuorateFrequentLeaderChanges
         expr: max by (namespace, job, group) (delta(quorate_group_term[15m])) > 5
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} of {{ $labels.job }} changes its leader again and again"
-          description: "{{ $value }} elections within a quarter of an hour: each stops confirms for a moment."
+          summary: "Group {{ $labels.group }} of {{ $labels.job }} has frequent leader elections"
+          description: "{{ $value }} elections in 15 minutes. Each election briefly delays confirms."
 
-      - alert: QuorateLedgerMismatch
-        expr: quorate_group_violations > 0
+      - alert: QuorateCounterMismatch
+        expr: quorate_group_invariant_violations > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "A ledger of group {{ $labels.group }} on {{ $labels.instance }} does not add up"
-          description: "{{ $value }} subscriptions have more or fewer messages than were routed to them. That is a defect of Quorate."
+          summary: "Subscription counters of group {{ $labels.group }} on {{ $labels.instance }} are inconsistent"
+          description: "{{ $value }} subscriptions account for more or fewer messages than were routed to them. This is a bug in Quorate."
 
       - alert: QuorateDiskLow
         expr: quorate_disk_low == 1
@@ -79,7 +79,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The data disk of {{ $labels.instance }} is nearly full"
-          description: "Publishes through this node, and to groups that need it, are refused (DISK_LOW). Consuming goes on."
+          description: "Publishes through this node, and to groups that depend on it, are refused (DISK_LOW). Consuming continues."
 
       - alert: QuorateLogDamaged
         expr: quorate_log_damaged_entries > 0
@@ -87,7 +87,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Messages on the disk of {{ $labels.instance }} are damaged"
-          description: "No other node has replaced {{ $value }} entries yet. Bring back nodes that are down, then see to this disk."
+          description: "{{ $value }} log entries have not been repaired from another node. Restart nodes that are down, then check this disk."
 
       - alert: QuorateDiskFilling
         expr: predict_linear(quorate_disk_free_bytes[6h], 24 * 3600) < 0
@@ -95,15 +95,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The data disk of {{ $labels.instance }} will be full within a day"
-          description: "At the pace of the last six hours. Something is published faster than it is settled or expires."
+          description: "Predicted from the last six hours. Messages are published faster than they are settled or expire."
 
       - alert: QuorateMemoryHigh
         expr: quorate_memory_high == 1 or quorate_memory_used_bytes / quorate_memory_limit_bytes > 0.95
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} is short of memory"
-          description: "Publishes through it are refused (MEMORY_HIGH), and its system may kill it. Consuming goes on."
+          summary: "Node {{ $labels.instance }} is near its memory limit"
+          description: "Publishes through this node are refused (MEMORY_HIGH), and the operating system may kill it. Consuming continues."
 
       - alert: QuorateFsyncSlow
         expr: |
@@ -112,7 +112,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow to sync"
-          description: "One in a hundred syncs takes {{ $value | humanizeDuration }} or longer. Each confirm waits for the faster half of the disks."
+          description: "The 99th percentile of fsync latency is {{ $value | humanizeDuration }}. Each confirm waits for a majority of the disks."
 
       - alert: QuorateConfirmSlow
         expr: |
@@ -121,7 +121,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Publishes of {{ $labels.job }} are confirmed slowly"
-          description: "One in a hundred waits {{ $value | humanizeDuration }} or longer."
+          description: "The 99th percentile of confirm latency is {{ $value | humanizeDuration }}."
 
       - alert: QuoratePublishesRefused
         expr: |
@@ -131,25 +131,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} refuses publishes: {{ $labels.reason }}"
-          description: "{{ $value | humanize }} a second are not done, more than one in a hundred."
+          description: "{{ $value | humanize }} publishes per second are refused, which is more than 1%."
 
       - alert: QuorateDeadLettersGrow
         expr: |
-          max by (namespace, exported_namespace, job, group, subscription) (delta(quorate_subscription_messages{place=~"dead|dead_lettered"}[15m])) > 0
+          max by (namespace, exported_namespace, job, group, subscription) (delta(quorate_subscription_messages{state=~"dead|dead_lettered"}[15m])) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} gives messages up"
-          description: "For half an hour its consumers have rejected messages, or failed at them as often as they may."
+          summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} is dead-lettering messages"
+          description: "For 30 minutes, messages have been rejected by consumers or have reached the maximum number of attempts."
 
-      - alert: QuorateDeadLettersEnd
+      - alert: QuorateDeadLettersExpiring
         expr: |
-          min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_end_timestamp_seconds) - time() < 86400
+          min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_expiry_timestamp_seconds) - time() < 86400
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} will drop dead letters"
-          description: "The oldest message that it gave up is deleted in {{ $value | humanizeDuration }}, unless it is redriven."
+          description: "The oldest dead letter will be deleted in {{ $value | humanizeDuration }} unless it is redriven."
 
       - alert: QuorateDeadLettersFull
         expr: |
@@ -157,8 +157,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} keeps no more dead letters"
-          description: "Messages that fail return to its queue and are delivered again."
+          summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} has reached its dead-letter limit"
+          description: "Failed messages are requeued and redelivered instead of being dead-lettered."
 
       - alert: QuorateOldestUnsettled
         expr: |
@@ -175,7 +175,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires soon"
-          description: "In {{ $value | humanizeDuration }} its clients or the other nodes will refuse it."
+          description: "Clients or other nodes will reject the certificate in {{ $value | humanizeDuration }}."
 
       - alert: QuorateVersionsMixed
         expr: count by (namespace, job) (count by (namespace, job, version) (quorate_build_info)) > 1
@@ -183,4 +183,4 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "The nodes of {{ $labels.job }} run different versions"
-          description: "An upgrade has not been finished for two hours: older nodes refuse calls that they do not know (UPGRADING)."
+          description: "An upgrade has been incomplete for two hours. Older nodes refuse calls that they do not support (UPGRADING)."

@@ -98,7 +98,7 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- define "quorate.check" -}}
 {{- $first := int .Values.firstNodes -}}
 {{- if not (has $first (list 1 3 5)) -}}
-{{- fail "firstNodes is 1, 3 or 5: an even number survives no more failures than the odd one below it" -}}
+{{- fail "firstNodes must be 1, 3 or 5: an even number of nodes tolerates no more failures than one node fewer" -}}
 {{- end -}}
 {{- if lt (int .Values.replicas) $first -}}
 {{- fail (printf "replicas (%d) is less than firstNodes (%d): the cluster forms when all of its first nodes are up" (int .Values.replicas) $first) -}}

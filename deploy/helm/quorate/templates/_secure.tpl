@@ -50,5 +50,5 @@
 - --unless-all-stop
 - --timeout={{ .Values.drain.timeoutSeconds }}s
 {{/* Long enough for the drain, the stop and the start of the next pod. */}}
-{{- printf "- --lasts=%ds" (add .Values.drain.timeoutSeconds .Values.drain.stopSeconds .Values.probes.startupSeconds) }}
+{{- printf "- --expires-after=%ds" (add .Values.drain.timeoutSeconds .Values.drain.stopSeconds .Values.probes.startupSeconds) }}
 {{- end -}}

@@ -9,7 +9,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # The headless service, so that pods are seen that are not ready.
+  # Select the headless Service, so that pods that are not ready are scraped too.
   selector:
     matchLabels:
       {{- include "quorate.selector" $ | nindent 6 }}

@@ -1,4 +1,4 @@
-# Nodes ask nothing of Kubernetes: an account of their own, without a token.
+# Nodes do not call the Kubernetes API, so they use a dedicated account without a token.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -24,7 +24,7 @@ spec:
       labels:
         {{- include "quorate.labels" . | nindent 8 }}
       annotations:
-        # A changed file restarts the pods, one after the other.
+        # A change of the configuration file restarts the pods, one at a time.
         checksum/config: {{ include "quorate.toml" . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -33,7 +33,7 @@ spec:
       serviceAccountName: {{ include "quorate.name" . }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The drain, and the end of the process after it.
+      # Time for the drain plus the shutdown of the process.
       terminationGracePeriodSeconds: {{ add .Values.drain.timeoutSeconds .Values.drain.stopSeconds }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
@@ -79,7 +79,7 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
-        # The owner of a large volume is not set file by file at each start.
+        # Avoids changing the owner of every file in the volume at each start.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       containers:
@@ -92,7 +92,7 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
-            # From Kubernetes 1.35 on the pod has its machine's zone (KEP-4742); before, it is empty: no zone.
+            # Since Kubernetes 1.35, a pod has its machine's zone label (KEP-4742). On older versions the zone is empty.
             - name: QUORATE_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - name: QUORATE_PEERS
@@ -123,7 +123,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: {{ div .Values.probes.startupSeconds 5 }}
-          # Serves as a voter, close to its leaders, and does not drain.
+          # The node is a voter, has caught up with its leaders, and is not draining.
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 5

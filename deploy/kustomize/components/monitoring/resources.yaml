@@ -61,7 +61,7 @@ data:
           "id": 1,
           "type": "stat",
           "title": "Nodes ready",
-          "description": "Nodes that serve as voters of all their groups",
+          "description": "Nodes that are serving as voters in all of their groups",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -95,7 +95,7 @@ data:
           "id": 2,
           "type": "stat",
           "title": "Groups without a leader",
-          "description": "Nothing of their namespaces is confirmed",
+          "description": "Publishes to the namespaces of these groups are not confirmed",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -141,8 +141,8 @@ data:
         {
           "id": 3,
           "type": "stat",
-          "title": "Ledgers that do not add up",
-          "description": "A defect when it is not 0",
+          "title": "Inconsistent subscriptions",
+          "description": "Subscriptions whose counters do not add up. Any value above 0 is a bug in Quorate",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -159,7 +159,7 @@ data:
                 "type": "prometheus",
                 "uid": "${datasource}"
               },
-              "expr": "sum(max by (group) (quorate_group_violations{job=~\"$job\"}))",
+              "expr": "sum(max by (group) (quorate_group_invariant_violations{job=~\"$job\"}))",
               "legendFormat": "subscriptions",
               "refId": "A"
             }
@@ -189,7 +189,7 @@ data:
           "id": 4,
           "type": "stat",
           "title": "Unsettled messages",
-          "description": "Over all subscriptions",
+          "description": "Total of all subscriptions",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -235,8 +235,8 @@ data:
         {
           "id": 6,
           "type": "timeseries",
-          "title": "Messages",
-          "description": "Per second, over all nodes",
+          "title": "Message rates",
+          "description": "Messages per second, summed over all nodes",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -288,7 +288,7 @@ data:
           "id": 7,
           "type": "timeseries",
           "title": "Confirm latency",
-          "description": "From a publish's arrival to its confirm",
+          "description": "Time from the arrival of a publish to its confirm",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -340,7 +340,7 @@ data:
           "id": 8,
           "type": "timeseries",
           "title": "Publishes refused",
-          "description": "By reason",
+          "description": "Refused publishes per second, by reason code",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -374,7 +374,7 @@ data:
           "id": 9,
           "type": "timeseries",
           "title": "Connections and consumers",
-          "description": "Of clients",
+          "description": "Open client connections and attached consumers",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -429,8 +429,8 @@ data:
         {
           "id": 11,
           "type": "timeseries",
-          "title": "Waiting",
-          "description": "Ready, leased and delayed: the ten longest",
+          "title": "Backlog",
+          "description": "Ready, leased and delayed messages of the ten subscriptions with the largest backlogs",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -447,7 +447,7 @@ data:
                 "type": "prometheus",
                 "uid": "${datasource}"
               },
-              "expr": "topk(10, sum by (group, subscription) (max by (group, subscription, place) (quorate_subscription_messages{job=~\"$job\", place=~\"ready|leased|delayed\"})))",
+              "expr": "topk(10, sum by (group, subscription) (max by (group, subscription, state) (quorate_subscription_messages{job=~\"$job\", state=~\"ready|leased|delayed\"})))",
               "legendFormat": "{{subscription}} ({{group}})",
               "refId": "A"
             }
@@ -464,7 +464,7 @@ data:
           "id": 12,
           "type": "timeseries",
           "title": "Age of the oldest unsettled message",
-          "description": "The ten oldest",
+          "description": "The ten subscriptions with the oldest unsettled messages",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -498,7 +498,7 @@ data:
           "id": 13,
           "type": "timeseries",
           "title": "Dead letters",
-          "description": "Per second",
+          "description": "Messages dead-lettered per second",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -515,7 +515,7 @@ data:
                 "type": "prometheus",
                 "uid": "${datasource}"
               },
-              "expr": "max by (group, subscription) (rate(quorate_subscription_messages{job=~\"$job\", place=\"dead_lettered\"}[$__rate_interval])) > 0",
+              "expr": "max by (group, subscription) (rate(quorate_subscription_messages{job=~\"$job\", state=\"dead_lettered\"}[$__rate_interval])) > 0",
               "legendFormat": "{{subscription}} ({{group}})",
               "refId": "A"
             }
@@ -545,7 +545,7 @@ data:
           "id": 15,
           "type": "timeseries",
           "title": "Leaders per node",
-          "description": "Groups that each node leads",
+          "description": "Number of groups that each node leads",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -579,7 +579,7 @@ data:
           "id": 16,
           "type": "timeseries",
           "title": "Replication lag",
-          "description": "Entries that members lack",
+          "description": "Number of log entries by which each replica is behind its leader",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -613,7 +613,7 @@ data:
           "id": 17,
           "type": "timeseries",
           "title": "Elections",
-          "description": "Terms within a quarter of an hour",
+          "description": "Increase of the Raft term in the last 15 minutes",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -659,7 +659,7 @@ data:
         {
           "id": 19,
           "type": "timeseries",
-          "title": "Time of a sync",
+          "title": "Fsync latency",
           "description": "99th percentile of the group commits of each node",
           "datasource": {
             "type": "prometheus",
@@ -693,8 +693,8 @@ data:
         {
           "id": 20,
           "type": "timeseries",
-          "title": "Free on the data disk",
-          "description": "",
+          "title": "Free disk space",
+          "description": "Free space on the data disk of each node",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -727,8 +727,8 @@ data:
         {
           "id": 21,
           "type": "timeseries",
-          "title": "Log",
-          "description": "In use, and what of it somebody still needs",
+          "title": "Log size",
+          "description": "Total size of the log, and the live part that cannot be reclaimed yet",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -770,8 +770,8 @@ data:
         {
           "id": 22,
           "type": "timeseries",
-          "title": "Memory",
-          "description": "Of the limit",
+          "title": "Memory usage",
+          "description": "Memory usage as a fraction of each node's limit",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -824,17 +824,16 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Node {{ $labels.instance }} does not answer
-            description: Its metrics have not been read for two minutes, while other nodes of {{ $labels.job }} were there
-              within the hour.
+            summary: Node {{ $labels.instance }} is down
+            description: Prometheus has not been able to scrape this node of {{ $labels.job }} for two minutes.
         - alert: QuorateNodeNotReady
           expr: quorate_ready == 0
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: Node {{ $labels.instance }} runs and is not ready
-            description: It does not serve as a voter of all its groups. Its /readyz says why.
+            summary: Node {{ $labels.instance }} is running but not ready
+            description: The node is not serving as a voter in all of its groups. Its /readyz endpoint shows the reason.
         - alert: QuorateNodeRestarting
           expr: changes(quorate_start_timestamp_seconds[30m]) > 3
           for: 1m
@@ -842,7 +841,7 @@ spec:
             severity: warning
           annotations:
             summary: Node {{ $labels.instance }} keeps restarting
-            description: It has started {{ $value }} times within half an hour. The end of its former log says why.
+            description: The node has started {{ $value }} times in 30 minutes. Check the end of the previous run's log.
         - alert: QuorateGroupWithoutLeader
           expr: |
             sum by (namespace, job, group) (quorate_group_leader) == 0
@@ -852,7 +851,7 @@ spec:
             severity: critical
           annotations:
             summary: Group {{ $labels.group }} of {{ $labels.job }} has no leader with a majority
-            description: Nothing is confirmed and nothing is delivered in the namespace that this group serves.
+            description: Publishes and deliveries have stopped in the namespace that this group serves.
         - alert: QuorateGroupUnderReplicated
           expr: |
             max by (namespace, job, group) (quorate_group_voters)
@@ -862,7 +861,8 @@ spec:
             severity: warning
           annotations:
             summary: Group {{ $labels.group }} of {{ $labels.job }} has fewer replicas than voters
-            description: '{{ $value }} nodes vote and fewer are there. One more failure may leave no majority.'
+            description: The group has {{ $value }} voters, but fewer nodes report metrics for it. One more failure could
+              make it unavailable.
         - alert: QuorateReplicationLagging
           expr: quorate_group_replication_lag_entries > 10000
           for: 10m
@@ -870,25 +870,25 @@ spec:
             severity: warning
           annotations:
             summary: Node {{ $labels.node }} is behind in group {{ $labels.group }} of {{ $labels.job }}
-            description: 'It lacks {{ $value }} entries and does not catch up: its disk or its network is slower than the
-              load.'
-        - alert: QuorateLeadersChange
+            description: The node is {{ $value }} log entries behind the leader. Its disk or network may be too slow for the
+              load.
+        - alert: QuorateFrequentLeaderChanges
           expr: max by (namespace, job, group) (delta(quorate_group_term[15m])) > 5
           for: 1m
           labels:
             severity: warning
           annotations:
-            summary: Group {{ $labels.group }} of {{ $labels.job }} changes its leader again and again
-            description: '{{ $value }} elections within a quarter of an hour: each stops confirms for a moment.'
-        - alert: QuorateLedgerMismatch
-          expr: quorate_group_violations > 0
+            summary: Group {{ $labels.group }} of {{ $labels.job }} has frequent leader elections
+            description: '{{ $value }} elections in 15 minutes. Each election briefly delays confirms.'
+        - alert: QuorateCounterMismatch
+          expr: quorate_group_invariant_violations > 0
           for: 1m
           labels:
             severity: critical
           annotations:
-            summary: A ledger of group {{ $labels.group }} on {{ $labels.instance }} does not add up
-            description: '{{ $value }} subscriptions have more or fewer messages than were routed to them. That is a defect
-              of Quorate.'
+            summary: Subscription counters of group {{ $labels.group }} on {{ $labels.instance }} are inconsistent
+            description: '{{ $value }} subscriptions account for more or fewer messages than were routed to them. This is
+              a bug in Quorate.'
         - alert: QuorateDiskLow
           expr: quorate_disk_low == 1
           for: 1m
@@ -896,7 +896,7 @@ spec:
             severity: critical
           annotations:
             summary: The data disk of {{ $labels.instance }} is nearly full
-            description: Publishes through this node, and to groups that need it, are refused (DISK_LOW). Consuming goes on.
+            description: Publishes through this node, and to groups that depend on it, are refused (DISK_LOW). Consuming continues.
         - alert: QuorateLogDamaged
           expr: quorate_log_damaged_entries > 0
           for: 5m
@@ -904,8 +904,8 @@ spec:
             severity: warning
           annotations:
             summary: Messages on the disk of {{ $labels.instance }} are damaged
-            description: No other node has replaced {{ $value }} entries yet. Bring back nodes that are down, then see to
-              this disk.
+            description: '{{ $value }} log entries have not been repaired from another node. Restart nodes that are down,
+              then check this disk.'
         - alert: QuorateDiskFilling
           expr: predict_linear(quorate_disk_free_bytes[6h], 24 * 3600) < 0
           for: 1h
@@ -913,15 +913,16 @@ spec:
             severity: warning
           annotations:
             summary: The data disk of {{ $labels.instance }} will be full within a day
-            description: At the pace of the last six hours. Something is published faster than it is settled or expires.
+            description: Predicted from the last six hours. Messages are published faster than they are settled or expire.
         - alert: QuorateMemoryHigh
           expr: quorate_memory_high == 1 or quorate_memory_used_bytes / quorate_memory_limit_bytes > 0.95
           for: 2m
           labels:
             severity: critical
           annotations:
-            summary: '{{ $labels.instance }} is short of memory'
-            description: Publishes through it are refused (MEMORY_HIGH), and its system may kill it. Consuming goes on.
+            summary: Node {{ $labels.instance }} is near its memory limit
+            description: Publishes through this node are refused (MEMORY_HIGH), and the operating system may kill it. Consuming
+              continues.
         - alert: QuorateFsyncSlow
           expr: |
             histogram_quantile(0.99, sum by (namespace, job, instance, le) (rate(quorate_fsync_seconds_bucket[5m]))) > 0.1
@@ -930,8 +931,8 @@ spec:
             severity: warning
           annotations:
             summary: The disk of {{ $labels.instance }} is slow to sync
-            description: One in a hundred syncs takes {{ $value | humanizeDuration }} or longer. Each confirm waits for the
-              faster half of the disks.
+            description: The 99th percentile of fsync latency is {{ $value | humanizeDuration }}. Each confirm waits for a
+              majority of the disks.
         - alert: QuorateConfirmSlow
           expr: |
             histogram_quantile(0.99, sum by (namespace, job, le) (rate(quorate_publish_seconds_bucket[5m]))) > 1
@@ -940,7 +941,7 @@ spec:
             severity: warning
           annotations:
             summary: Publishes of {{ $labels.job }} are confirmed slowly
-            description: One in a hundred waits {{ $value | humanizeDuration }} or longer.
+            description: The 99th percentile of confirm latency is {{ $value | humanizeDuration }}.
         - alert: QuoratePublishesRefused
           expr: |
             sum by (namespace, job, reason) (rate(quorate_publish_refused_total{reason=~"NO_QUORUM|OVERLOADED|DISK_LOW|MEMORY_HIGH|BACKLOG_FULL|LIMIT_REACHED|QUOTA_EXCEEDED|STORAGE_FAILED"}[5m]))
@@ -950,25 +951,25 @@ spec:
             severity: warning
           annotations:
             summary: '{{ $labels.job }} refuses publishes: {{ $labels.reason }}'
-            description: '{{ $value | humanize }} a second are not done, more than one in a hundred.'
+            description: '{{ $value | humanize }} publishes per second are refused, which is more than 1%.'
         - alert: QuorateDeadLettersGrow
           expr: |
-            max by (namespace, exported_namespace, job, group, subscription) (delta(quorate_subscription_messages{place=~"dead|dead_lettered"}[15m])) > 0
+            max by (namespace, exported_namespace, job, group, subscription) (delta(quorate_subscription_messages{state=~"dead|dead_lettered"}[15m])) > 0
           for: 30m
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} gives messages up
-            description: For half an hour its consumers have rejected messages, or failed at them as often as they may.
-        - alert: QuorateDeadLettersEnd
+            summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} is dead-lettering messages
+            description: For 30 minutes, messages have been rejected by consumers or have reached the maximum number of attempts.
+        - alert: QuorateDeadLettersExpiring
           expr: |
-            min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_end_timestamp_seconds) - time() < 86400
+            min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_expiry_timestamp_seconds) - time() < 86400
           for: 10m
           labels:
             severity: warning
           annotations:
             summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} will drop dead letters
-            description: The oldest message that it gave up is deleted in {{ $value | humanizeDuration }}, unless it is redriven.
+            description: The oldest dead letter will be deleted in {{ $value | humanizeDuration }} unless it is redriven.
         - alert: QuorateDeadLettersFull
           expr: |
             max by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_full) > 0
@@ -976,8 +977,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} keeps no more dead letters
-            description: Messages that fail return to its queue and are delivered again.
+            summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} has reached its dead-letter limit
+            description: Failed messages are requeued and redelivered instead of being dead-lettered.
         - alert: QuorateOldestUnsettled
           expr: |
             time() - min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_oldest_unsettled_timestamp_seconds) > 3600
@@ -994,7 +995,7 @@ spec:
             severity: critical
           annotations:
             summary: A certificate of {{ $labels.instance }} expires soon
-            description: In {{ $value | humanizeDuration }} its clients or the other nodes will refuse it.
+            description: Clients or other nodes will reject the certificate in {{ $value | humanizeDuration }}.
         - alert: QuorateVersionsMixed
           expr: count by (namespace, job) (count by (namespace, job, version) (quorate_build_info)) > 1
           for: 2h
@@ -1002,7 +1003,7 @@ spec:
             severity: info
           annotations:
             summary: The nodes of {{ $labels.job }} run different versions
-            description: 'An upgrade has not been finished for two hours: older nodes refuse calls that they do not know (UPGRADING).'
+            description: An upgrade has been incomplete for two hours. Older nodes refuse calls that they do not support (UPGRADING).
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

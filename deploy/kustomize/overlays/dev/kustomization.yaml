@@ -1,5 +1,5 @@
 # Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
-# Three small nodes, on one machine if need be.
+# Three small nodes that may share one machine.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

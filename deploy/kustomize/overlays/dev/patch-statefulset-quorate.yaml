@@ -22,7 +22,7 @@
   value: --timeout=30s
 - op: replace
   path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/6
-  value: --lasts=960s
+  value: --expires-after=960s
 - op: replace
   path: /spec/template/spec/containers/0/resources/limits/cpu
   value: '1'

@@ -1,6 +1,7 @@
-//! Consumers that go on whatever happens, and keep book of what they get.
+//! The consumers of the failover benchmark. They continue across node failures and count lost, duplicated and reordered
+//! messages. Each payload is the message's sequence number.
 
-use super::{PATIENCE, REST};
+use super::{QUIET_PERIOD, STEP_TIMEOUT};
 use anyhow::{Context, Result};
 use quorate_bench::{Consumer, Target};
 use quorate_client::{Client, ConsumerOptions};
@@ -10,20 +11,21 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// When nothing more comes for so long although something should, it is lost.
+/// Missing messages count as lost when there has been no delivery for this long.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 
-/// Longer than a leader hangs and than any election: what is quiet for so long is left for the next node.
-const NEXT_WHEN_QUIET: Duration = Duration::from_secs(15);
+/// A consumer switches to the next node after this long without a delivery. Longer than a leader's pause and than any
+/// election.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Between two nodes that are tried.
-const NEXT_AFTER: Duration = Duration::from_millis(100);
+/// The delay before the next node is tried after a failed connection attempt.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 const CREDIT: u32 = 1_000;
 
-/// What was delivered.
+/// The sequence numbers that a consumer has received, and counts of anomalies.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct DeliveryTracker {
     delivered: BTreeSet<u64>,
     pub(super) duplicates: u64,
     pub(super) after_ack: Option<u64>,
@@ -31,20 +33,20 @@ pub(super) struct Seen {
     pub(super) reorders: u64,
 }
 
-impl Seen {
-    /// Of so many.
-    pub(super) fn missing(&self, of: u64) -> u64 {
-        (0..of).filter(|number| !self.delivered.contains(number)).count() as u64
+impl DeliveryTracker {
+    /// Returns how many of the published messages, which are numbered from 0, were not delivered.
+    pub(super) fn missing(&self, published: u64) -> u64 {
+        (0..published).filter(|number| !self.delivered.contains(number)).count() as u64
     }
 
-    /// One more; returns its number. `again`: the broker says that it may have come before.
-    fn note(&mut self, payload: &[u8], again: bool) -> Result<u64> {
+    /// Records a delivery and returns its sequence number. The flag is true if the broker marked it as a redelivery.
+    fn record(&mut self, payload: &[u8], is_redelivery: bool) -> Result<u64> {
         let number = payload.first_chunk().map(|number| u64::from_le_bytes(*number));
-        let number = number.context("a message of somebody else")?;
+        let number = number.context("received a message that this benchmark did not publish")?;
         let newest = self.delivered.last().copied();
         if self.delivered.insert(number) {
             self.reorders += u64::from(newest.is_some_and(|newest| newest > number));
-        } else if again {
+        } else if is_redelivery {
             self.redelivered += 1;
         } else {
             self.duplicates += 1;
@@ -52,32 +54,33 @@ impl Seen {
         Ok(number)
     }
 
-    /// Nothing has come for a while, the last one at that time: was that all?
-    fn is_all(&self, expected: Option<u64>, last: Instant) -> bool {
-        expected.is_some_and(|of| self.missing(of) == 0 || last.elapsed() > LOST_AFTER)
+    /// Whether the consumer can stop: publishing has finished, and either all messages have arrived or the last
+    /// delivery was so long ago that the rest count as lost.
+    fn is_finished(&self, expected: Option<u64>, last_delivery: Instant) -> bool {
+        expected.is_some_and(|published| self.missing(published) == 0 || last_delivery.elapsed() > LOST_AFTER)
     }
 }
 
-/// Consumes from Quorate and waits for each ack, so that a delivery after it is seen.
-pub(super) async fn acked(
+/// Consumes from Quorate and tracks which acks are committed, to detect a delivery after a committed ack.
+pub(super) async fn consume_quorate(
     client: Client,
     subscription: String,
     expected: watch::Receiver<Option<u64>>,
-) -> Result<Seen> {
+) -> Result<DeliveryTracker> {
     let mut consumer = client
         .consume(&subscription, ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() })
         .await?;
     let committed = Arc::new(Mutex::new(BTreeSet::new()));
-    let (mut seen, mut after_ack, mut last) = (Seen::default(), 0, Instant::now());
+    let (mut tracker, mut after_ack, mut last_delivery) = (DeliveryTracker::default(), 0, Instant::now());
     loop {
-        let delivery = match timeout(REST, consumer.next()).await {
+        let delivery = match timeout(QUIET_PERIOD, consumer.next()).await {
             Ok(Some(delivery)) => delivery?,
             Ok(None) => break,
-            Err(_) if seen.is_all(*expected.borrow(), last) => break,
+            Err(_) if tracker.is_finished(*expected.borrow(), last_delivery) => break,
             Err(_) => continue,
         };
-        last = Instant::now();
-        let number = seen.note(&delivery.message.payload, delivery.attempt > 1)?;
+        last_delivery = Instant::now();
+        let number = tracker.record(&delivery.message.payload, delivery.attempt > 1)?;
         after_ack += u64::from(committed.lock().unwrap_or_else(PoisonError::into_inner).contains(&number));
         let (ack, committed) = (delivery.ack(), Arc::clone(&committed));
         tokio::spawn(async move {
@@ -87,57 +90,58 @@ pub(super) async fn acked(
         });
     }
     consumer.close().await;
-    seen.after_ack = Some(after_ack);
-    Ok(seen)
+    tracker.after_ack = Some(after_ack);
+    Ok(tracker)
 }
 
-/// Consumes from any broker, from the next node when this one fails or nothing comes for long.
-pub(super) async fn any<T: Target + 'static>(
+/// Consumes from any broker. Switches to the next node when the current one fails or stops delivering.
+pub(super) async fn consume_peer<T: Target + 'static>(
     target: Arc<T>,
     subscription: String,
     expected: watch::Receiver<Option<u64>>,
-) -> Result<Seen> {
-    let (mut seen, mut last) = (Seen::default(), Instant::now());
+) -> Result<DeliveryTracker> {
+    let (mut tracker, mut last_delivery) = (DeliveryTracker::default(), Instant::now());
     for node in (0..3).cycle() {
-        if seen.is_all(*expected.borrow(), last) {
+        if tracker.is_finished(*expected.borrow(), last_delivery) {
             break;
         }
-        // Not given up early: a consumer that the broker makes after its client has left holds messages.
-        let Ok(Ok(mut consumer)) = timeout(PATIENCE, target.consumer(&subscription, node, CREDIT)).await
+        // Use a long timeout: if the broker creates the consumer after the client has left, that consumer holds
+        // messages that are then not delivered.
+        let Ok(Ok(mut consumer)) = timeout(STEP_TIMEOUT, target.consumer(&subscription, node, CREDIT)).await
         else {
-            sleep(NEXT_AFTER).await;
+            sleep(RECONNECT_DELAY).await;
             continue;
         };
-        let mut quiet = Instant::now();
-        while quiet.elapsed() < NEXT_WHEN_QUIET {
-            match timeout(REST, consumer.next()).await {
+        let mut idle_since = Instant::now();
+        while idle_since.elapsed() < IDLE_TIMEOUT {
+            match timeout(QUIET_PERIOD, consumer.next()).await {
                 Ok(Some(Ok(delivery))) => {
-                    seen.note(&delivery.payload, delivery.redelivered)?;
-                    (last, quiet) = (Instant::now(), Instant::now());
+                    tracker.record(&delivery.payload, delivery.redelivered)?;
+                    (last_delivery, idle_since) = (Instant::now(), Instant::now());
                 }
                 Ok(_) => break,
-                Err(_) if seen.is_all(*expected.borrow(), last) => break,
+                Err(_) if tracker.is_finished(*expected.borrow(), last_delivery) => break,
                 Err(_) => {}
             }
         }
-        // A node that hangs does not answer.
-        let _ = timeout(REST, consumer.close()).await;
+        // A paused node does not respond.
+        let _ = timeout(QUIET_PERIOD, consumer.close()).await;
     }
-    Ok(seen)
+    Ok(tracker)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Seen;
+    use super::DeliveryTracker;
 
     #[test]
-    fn what_comes_again_is_stored_twice_unless_the_broker_says_that_it_came_before() {
-        let mut seen = Seen::default();
-        for (number, again) in [(0_u64, false), (2, false), (1, false), (2, true), (0, false)] {
-            assert_eq!(seen.note(&number.to_le_bytes(), again).unwrap(), number);
+    fn repeated_delivery_is_a_duplicate_unless_marked_as_redelivery() {
+        let mut tracker = DeliveryTracker::default();
+        for (number, is_redelivery) in [(0_u64, false), (2, false), (1, false), (2, true), (0, false)] {
+            assert_eq!(tracker.record(&number.to_le_bytes(), is_redelivery).unwrap(), number);
         }
-        assert_eq!((seen.duplicates, seen.redelivered, seen.reorders), (1, 1, 1));
-        assert_eq!((seen.missing(3), seen.missing(5)), (0, 2));
-        assert!(seen.note(b"short", false).is_err());
+        assert_eq!((tracker.duplicates, tracker.redelivered, tracker.reorders), (1, 1, 1));
+        assert_eq!((tracker.missing(3), tracker.missing(5)), (0, 2));
+        assert!(tracker.record(b"short", false).is_err());
     }
 }

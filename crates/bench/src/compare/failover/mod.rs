@@ -1,15 +1,15 @@
-//! How long confirms stay away when the leader dies or hangs, under a steady load; and whether anything is lost, stored twice,
-//! delivered again after its ack, or out of order.
+//! The failover benchmark: kills or pauses the leader under a steady load and measures the time until confirms resume.
+//! It also counts messages that are lost, stored twice, redelivered after their ack, or reordered.
 
 mod consume;
 mod publish;
 
-use crate::brokers::{Broker, Programs, Running};
-use crate::measure::command;
+use crate::brokers::{Binaries, Broker, Cluster};
+use crate::measure::command_line;
 use crate::results::Spread;
 use anyhow::{Context, Result};
-use consume::Seen;
-use publish::{Newest, Publishing};
+use consume::DeliveryTracker;
+use publish::{NewestConfirm, RetryingPublisher};
 use quorate_bench::{JetStream, Layout, Quorate, RabbitMq, RabbitMqKind, Target};
 use quorate_client::{Client, ClientOptions};
 use serde::{Deserialize, Serialize};
@@ -21,14 +21,15 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 const TOPIC: &str = "failover";
-/// Everything is whole again, or the measurement has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// After all nodes are ready: the next fault is to meet a cluster at ease.
-const REST: Duration = Duration::from_secs(2);
-/// How long a leader hangs: longer than any election.
-const HANG: Duration = Duration::from_secs(5);
+/// The timeout for each recovery step, after which the benchmark fails.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The wait between recovery and the next fault, so that each fault hits a stable cluster. Consumers also use it as
+/// their poll timeout.
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
+/// The minimum time for which a leader is paused. Chosen to be longer than an election.
+const PAUSE_DURATION: Duration = Duration::from_secs(5);
 
-/// What to do.
+/// The parameters of the failover benchmark.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) kills: u32,
@@ -36,86 +37,87 @@ pub(crate) struct Plan {
     pub(crate) per_second: u32,
 }
 
-/// What was seen of one broker.
+/// The result of the failover benchmark for one broker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Outcome {
+pub(crate) struct FailoverResult {
     pub(crate) command: String,
     pub(crate) broker: Broker,
     pub(crate) per_second: u32,
-    /// After how long confirms resumed, for each fault.
+    /// For each kill, the time until confirms resumed. `paused_ms` has the same for each pause.
     pub(crate) killed_ms: Vec<f64>,
     pub(crate) paused_ms: Vec<f64>,
     pub(crate) confirmed: u64,
     pub(crate) lost: u64,
-    /// Came again without a word that it may have come before: stored twice.
+    /// Repeated deliveries that were not marked as redeliveries, which means that the message was stored twice.
     pub(crate) duplicates: u64,
-    /// Of brokers that confirm acks: came again after that.
+    /// Deliveries after a committed ack. `None` if the benchmark cannot observe when the broker commits an ack.
     pub(crate) after_ack: Option<u64>,
-    /// Came again because its ack had not been heard, and said so.
+    /// Repeated deliveries that were marked as redeliveries.
     pub(crate) redelivered: u64,
-    /// Came for the first time after a newer one.
+    /// Messages whose first delivery came after that of a newer message.
     pub(crate) reorders: u64,
 }
 
-impl Outcome {
-    /// For whoever watches.
-    pub(crate) fn line(&self) -> String {
+impl FailoverResult {
+    /// Formats the result as one line for the terminal.
+    pub(crate) fn summary_line(&self) -> String {
         let mut line = self.broker.title().to_owned();
-        for (what, figures) in [("killed", &self.killed_ms), ("paused", &self.paused_ms)] {
-            if let Some(spread) = Spread::of(figures.clone()) {
+        for (fault, durations) in [("killed", &self.killed_ms), ("paused", &self.paused_ms)] {
+            if let Some(spread) = Spread::of(durations.clone()) {
                 let Spread { median, min, max } = spread;
-                let times = figures.len();
+                let times = durations.len();
                 line += &format!(
-                    ", leader {what} {times} times: confirms resume after {median:.0} ms ({min:.0}–{max:.0})"
+                    ", leader {fault} {times} times: confirms resume after {median:.0} ms ({min:.0}–{max:.0})"
                 );
             }
         }
-        let after_ack = self.after_ack.map_or_else(|| "not known".to_owned(), |count| count.to_string());
+        let after_ack = self.after_ack.map_or_else(|| "unknown".to_owned(), |count| count.to_string());
         line + &format!(
-            "; confirmed {}, lost {}, stored twice {}, delivered after a committed ack {after_ack}, redelivered without one \
-             {}, first delivered after a newer one {}",
+            "; confirmed {}, lost {}, stored twice {}, delivered after a committed ack {after_ack}, \
+                 redelivered {}, out of order {}",
             self.confirmed, self.lost, self.duplicates, self.redelivered, self.reorders
         )
     }
 
-    /// Whether nothing happened that Quorate promises not to happen.
-    pub(crate) fn keeps_promise(&self) -> bool {
+    /// Whether Quorate's guarantees held: no message was lost, stored twice or delivered after a committed ack.
+    pub(crate) fn guarantees_hold(&self) -> bool {
         self.lost == 0 && self.duplicates == 0 && self.after_ack.unwrap_or(0) == 0
     }
 }
 
-/// Starts a broker, measures and stops it; `None` when it cannot be measured.
+/// Starts a cluster, runs the benchmark and stops the cluster. Returns `None` if the broker is not installed or does
+/// not support the benchmark.
 pub(crate) async fn measure(
     broker: Broker,
     plan: Plan,
-    programs: &Programs,
-    place: &Path,
-) -> Result<Option<Outcome>> {
+    binaries: &Binaries,
+    data_root: &Path,
+) -> Result<Option<FailoverResult>> {
     if broker.is_floor() || broker == Broker::RabbitmqStream {
-        let why = "it has no elections, or its readers do not go on where they were";
+        let why = "the broker has no elections or does not store consumer positions";
         eprintln!("SKIPPED: {}, failover: {why}", broker.title());
         return Ok(None);
     }
-    let dir = tempfile::Builder::new().prefix("quorate-failover-").tempdir_in(place)?;
-    let Some(mut cluster) = Running::start(broker, programs, dir.path()).await? else { return Ok(None) };
+    let dir = tempfile::Builder::new().prefix("quorate-failover-").tempdir_in(data_root)?;
+    let Some(mut cluster) = Cluster::start(broker, binaries, dir.path()).await? else { return Ok(None) };
     let addresses = cluster.addresses.clone();
-    let (all, expected) = watch::channel(None);
+    let (published_total, expected) = watch::channel(None);
     let outcome = match broker {
         Broker::Quorate | Broker::QuorateBaseline => {
             let client = Client::connect(&addresses, ClientOptions::default()).await?;
             let target = Arc::new(Quorate::new(vec![client.clone()]));
             target.prepare(&layout()).await?;
-            let consuming = tokio::spawn(consume::acked(client, queue(), expected));
-            // Its client finds the leader by itself, and asks again by itself.
-            one(&mut cluster, plan, target, PATIENCE, (consuming, all)).await
+            let consuming = tokio::spawn(consume::consume_quorate(client, subscription_name(), expected));
+            // Quorate's client finds the new leader and retries on its own, so it gets the long timeout.
+            run_failover(&mut cluster, plan, target, STEP_TIMEOUT, (consuming, published_total)).await
         }
         Broker::JetstreamAlways | Broker::Jetstream => {
-            let target = JetStream::new(addresses).identified();
-            peer(&mut cluster, plan, target, (all, expected)).await
+            let target = JetStream::new(addresses).with_message_ids();
+            run_peer_failover(&mut cluster, plan, target, (published_total, expected)).await
         }
         _ => {
             let target = RabbitMq::new(addresses, RabbitMqKind::Quorum);
-            peer(&mut cluster, plan, target, (all, expected)).await
+            run_peer_failover(&mut cluster, plan, target, (published_total, expected)).await
         }
     };
     cluster.stop().await?;
@@ -126,97 +128,108 @@ fn layout() -> Layout {
     Layout { topics: vec![TOPIC.to_owned()], subscriptions: 1 }
 }
 
-/// The only subscription.
-fn queue() -> String {
-    layout().all().next().unwrap_or_default()
+/// Returns the name of the benchmark's only subscription.
+fn subscription_name() -> String {
+    layout().all_subscriptions().next().unwrap_or_default()
 }
 
-/// How many messages are to be consumed, once that is known.
-type Expected = (watch::Sender<Option<u64>>, watch::Receiver<Option<u64>>);
+/// The channel that passes the number of published messages to the consumer when publishing has finished.
+type PublishedTotalChannel = (watch::Sender<Option<u64>>, watch::Receiver<Option<u64>>);
 
-async fn peer<T: Target + 'static>(
-    cluster: &mut Running,
+/// Runs the benchmark against a third-party broker (a *peer*).
+async fn run_peer_failover<T: Target + 'static>(
+    cluster: &mut Cluster,
     plan: Plan,
     target: T,
-    (all, expected): Expected,
-) -> Result<Outcome> {
+    (published_total, expected): PublishedTotalChannel,
+) -> Result<FailoverResult> {
     let target = Arc::new(target);
     target.prepare(&layout()).await?;
-    let consuming = tokio::spawn(consume::any(Arc::clone(&target), queue(), expected));
-    one(cluster, plan, target, publish::PEER_PATIENCE, (consuming, all)).await
+    let consuming = tokio::spawn(consume::consume_peer(Arc::clone(&target), subscription_name(), expected));
+    run_failover(cluster, plan, target, publish::PEER_CONFIRM_TIMEOUT, (consuming, published_total)).await
 }
 
-async fn one<T: Target + 'static>(
-    cluster: &mut Running,
+async fn run_failover<T: Target + 'static>(
+    cluster: &mut Cluster,
     plan: Plan,
     target: Arc<T>,
-    patience: Duration,
-    (consuming, all): (JoinHandle<Result<Seen>>, watch::Sender<Option<u64>>),
-) -> Result<Outcome> {
-    let (told, newest) = watch::channel(Newest { due: Instant::now(), confirmed: Instant::now() });
+    confirm_timeout: Duration,
+    (consuming, published_total): (JoinHandle<Result<DeliveryTracker>>, watch::Sender<Option<u64>>),
+) -> Result<FailoverResult> {
+    let (newest_confirm, newest) =
+        watch::channel(NewestConfirm { due: Instant::now(), confirmed: Instant::now() });
     let (stop, stopped) = watch::channel(false);
-    let (attach, at) = watch::channel(0);
-    let publishing = Publishing { target, per_second: plan.per_second, patience, told, stopped, at };
+    let (publish_node, target_node) = watch::channel(0);
+    let publishing = RetryingPublisher {
+        target,
+        per_second: plan.per_second,
+        confirm_timeout,
+        newest_confirm,
+        stopped,
+        target_node,
+    };
     let publishing = tokio::spawn(publishing.run());
     let mut resumed = [Vec::new(), Vec::new()];
     for fault in 0..plan.kills + plan.pauses {
         let pause = fault >= plan.kills;
-        let after = strike(cluster, &attach, newest.clone(), pause).await?;
+        let downtime = inject_fault(cluster, &publish_node, newest.clone(), pause).await?;
         eprintln!(
-            "{}, {} {}: confirms resume after {after:.0} ms",
+            "{}, {} {}: confirms resume after {downtime:.0} ms",
             cluster.broker.title(),
             if pause { "pause" } else { "kill" },
             fault + 1
         );
-        resumed[usize::from(pause)].push(after);
+        resumed[usize::from(pause)].push(downtime);
     }
-    cluster.whole(TOPIC, &queue()).await?;
+    cluster.wait_recovered(TOPIC, &subscription_name()).await?;
     stop.send_replace(true);
     let confirmed = publishing.await??;
-    all.send_replace(Some(confirmed));
-    let seen = consuming.await??;
+    published_total.send_replace(Some(confirmed));
+    let tracker = consuming.await??;
     let [killed_ms, paused_ms] = resumed;
-    Ok(Outcome {
-        command: command(),
+    Ok(FailoverResult {
+        command: command_line(),
         broker: cluster.broker,
         per_second: plan.per_second,
         killed_ms,
         paused_ms,
         confirmed,
-        lost: seen.missing(confirmed),
-        duplicates: seen.duplicates,
-        after_ack: seen.after_ack,
-        redelivered: seen.redelivered,
-        reorders: seen.reorders,
+        lost: tracker.missing(confirmed),
+        duplicates: tracker.duplicates,
+        after_ack: tracker.after_ack,
+        redelivered: tracker.redelivered,
+        reorders: tracker.reorders,
     })
 }
 
-/// Kills or pauses the leader; returns after how many milliseconds something that was due later is confirmed.
-async fn strike(
-    cluster: &mut Running,
-    attach: &watch::Sender<usize>,
-    mut newest: watch::Receiver<Newest>,
+/// Kills or pauses the leader, then restores it. Returns the milliseconds from the fault to the first confirm of a
+/// message that was scheduled after the fault.
+async fn inject_fault(
+    cluster: &mut Cluster,
+    publish_node: &watch::Sender<usize>,
+    mut newest: watch::Receiver<NewestConfirm>,
     pause: bool,
 ) -> Result<f64> {
-    let leader = cluster.whole(TOPIC, &queue()).await?;
-    // As Quorate's own client does: the fault meets every publisher at its leader.
+    let leader = cluster.wait_recovered(TOPIC, &subscription_name()).await?;
+    // Connect the publisher to the leader, as Quorate's client does, so that the fault affects all brokers equally.
     if cluster.broker != Broker::Quorate {
-        attach.send_replace(leader);
+        publish_node.send_replace(leader);
     }
-    sleep(REST).await;
-    let struck = Instant::now();
+    sleep(QUIET_PERIOD).await;
+    let fault_time = Instant::now();
     if pause {
         cluster.node(leader)?.pause()?;
     } else {
         cluster.node(leader)?.kill().await?;
     }
-    let after = timeout(PATIENCE, newest.wait_for(|newest| newest.due > struck)).await;
-    let after = after.context("confirms do not resume")??.confirmed.saturating_duration_since(struck);
+    let downtime = timeout(STEP_TIMEOUT, newest.wait_for(|newest| newest.due > fault_time)).await;
+    let downtime =
+        downtime.context("confirms did not resume")??.confirmed.saturating_duration_since(fault_time);
     if pause {
-        sleep(HANG.saturating_sub(after)).await;
+        sleep(PAUSE_DURATION.saturating_sub(downtime)).await;
         cluster.node(leader)?.resume()?;
     } else {
-        cluster.start_again(leader)?;
+        cluster.restart_node(leader)?;
     }
-    Ok(after.as_secs_f64() * 1_000.0)
+    Ok(downtime.as_secs_f64() * 1_000.0)
 }

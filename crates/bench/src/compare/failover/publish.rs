@@ -1,6 +1,7 @@
-//! A steady load that goes on whatever happens: what is not confirmed is sent again.
+//! The publisher of the failover benchmark. It sends numbered messages at a fixed rate and retries each one on another
+//! node until it is confirmed.
 
-use super::PATIENCE;
+use super::STEP_TIMEOUT;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use quorate_bench::{Producer, Target, ticks};
@@ -10,56 +11,56 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A peer that does not confirm for so long is left for the next node, and asked again there. Their clients leave that to
-/// the application; shorter than any of their elections, so that the application is not what is measured.
-pub(super) const PEER_PATIENCE: Duration = Duration::from_secs(1);
+/// The confirm timeout for third-party brokers, whose clients leave retries to the application. After it, the message
+/// is retried on the next node. Shorter than their elections, so that the timeout does not dominate the result.
+pub(super) const PEER_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is refused is sent again after that.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// The delay before a refused message is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Between two nodes that are tried.
-const NEXT_AFTER: Duration = Duration::from_millis(20);
+/// The delay before the next node is tried after a failed connection attempt.
+const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 
-/// How long a connection that works is kept after the last message was sent over it.
+/// How long the old connection stays open after a switch, so that its pending confirms can arrive.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// More than comes while nobody confirms.
+/// Larger than the number of messages that accumulate during a failover.
 const WINDOW: u32 = 65_536;
 
 const NODES: usize = 3;
 
-/// When the newest confirmed message was due, and when it was confirmed.
+/// The scheduled time and the confirm time of the newest confirmed message.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Newest {
+pub(super) struct NewestConfirm {
     pub(super) due: Instant,
     pub(super) confirmed: Instant,
 }
 
-/// The publisher of numbered messages.
-pub(super) struct Publishing<T: Target> {
+/// Publishes numbered messages until it is stopped.
+pub(super) struct RetryingPublisher<T: Target> {
     pub(super) target: Arc<T>,
     pub(super) per_second: u32,
-    /// How long a confirm may stay away.
-    pub(super) patience: Duration,
-    pub(super) told: watch::Sender<Newest>,
+    /// The timeout for connecting, sending and each confirm.
+    pub(super) confirm_timeout: Duration,
+    pub(super) newest_confirm: watch::Sender<NewestConfirm>,
     pub(super) stopped: watch::Receiver<bool>,
-    /// The node to publish at.
-    pub(super) at: watch::Receiver<usize>,
+    /// The index of the node to publish to.
+    pub(super) target_node: watch::Receiver<usize>,
 }
 
-/// One message on its way.
+/// A message that is in flight.
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct InFlightMessage {
     number: u64,
     due: Instant,
-    /// The connection that it took.
+    /// The number of the connection on which the message was sent.
     connection: u64,
 }
 
-/// What came of it.
-enum Ended {
+/// The result of one attempt to publish a message.
+enum AttemptResult {
     Confirmed(Instant),
-    /// Refused, or nothing came.
+    /// The message was refused or its confirm timed out.
     Failed,
 }
 
@@ -69,39 +70,39 @@ struct Connection<T: Target> {
     number: u64,
 }
 
-impl<T: Target + 'static> Publishing<T> {
-    /// Publishes until told to stop; returns how many, all of them confirmed.
+impl<T: Target + 'static> RetryingPublisher<T> {
+    /// Publishes until stopped and until every message is confirmed. Returns the number of messages.
     pub(super) async fn run(mut self) -> Result<u64> {
         let stopped = self.stopped.clone();
         let period = Duration::from_secs(1) / self.per_second.max(1);
         let mut connection = self.connect(0, 0).await?;
-        let mut due = ticks(period, Duration::ZERO, Instant::now(), move |_, _| !*stopped.borrow());
-        let mut flying = JoinSet::new();
+        let mut schedule = ticks(period, Duration::ZERO, Instant::now(), move |_, _| !*stopped.borrow());
+        let mut in_flight = JoinSet::new();
         let (mut number, mut open) = (0_u64, true);
-        while open || !flying.is_empty() {
+        while open || !in_flight.is_empty() {
             tokio::select! {
                 biased;
-                Some(ended) = flying.join_next() => match ended? {
-                    (sent, Ended::Confirmed(at)) => self.tell(sent, at),
-                    (sent, Ended::Failed) => {
-                        // The first that fails on a connection speaks for all.
+                Some(result) = in_flight.join_next() => match result? {
+                    (sent, AttemptResult::Confirmed(at)) => self.record_confirm(sent, at),
+                    (sent, AttemptResult::Failed) => {
+                        // Reconnect only for the first failure on a connection.
                         if sent.connection == connection.number {
                             let next = connection.node + 1;
                             self.reconnect(&mut connection, next).await?;
                         }
-                        self.send(&mut connection, &mut flying, sent).await?;
+                        self.send(&mut connection, &mut in_flight, sent).await?;
                     }
                 },
-                Ok(()) = self.at.changed() => {
-                    let node = *self.at.borrow_and_update();
+                Ok(()) = self.target_node.changed() => {
+                    let node = *self.target_node.borrow_and_update();
                     if node != connection.node {
                         self.reconnect(&mut connection, node).await?;
                     }
                 }
-                at = due.recv(), if open => match at {
+                at = schedule.recv(), if open => match at {
                     Some(due) => {
-                        let sent = Sent { number, due, connection: connection.number };
-                        self.send(&mut connection, &mut flying, sent).await?;
+                        let sent = InFlightMessage { number, due, connection: connection.number };
+                        self.send(&mut connection, &mut in_flight, sent).await?;
                         number += 1;
                     }
                     None => open = false,
@@ -111,27 +112,28 @@ impl<T: Target + 'static> Publishing<T> {
         Ok(number)
     }
 
-    /// To this node or the next that answers.
+    /// Connects to `node`, or to the next node that responds.
     async fn connect(&self, node: usize, number: u64) -> Result<Connection<T>> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         for node in (0..NODES).cycle().skip(node % NODES) {
             let index = u32::try_from(node)?;
-            if let Ok(Ok(producer)) = timeout(self.patience, self.target.producer(index, WINDOW)).await {
+            if let Ok(Ok(producer)) = timeout(self.confirm_timeout, self.target.producer(index, WINDOW)).await
+            {
                 return Ok(Connection { producer, node, number });
             }
-            if begun.elapsed() > PATIENCE {
+            if started_at.elapsed() > STEP_TIMEOUT {
                 break;
             }
-            sleep(NEXT_AFTER).await;
+            sleep(RECONNECT_DELAY).await;
         }
-        bail!("no node takes a publisher")
+        bail!("timed out: no node accepted the publisher's connection")
     }
 
-    /// Goes to another node.
+    /// Replaces the connection with one to `node`, or to the next node that responds.
     async fn reconnect(&self, connection: &mut Connection<T>, node: usize) -> Result<()> {
         let new = self.connect(node, connection.number + 1).await?;
         let old = std::mem::replace(connection, new);
-        // What is on its way there may still be confirmed there.
+        // Messages that are in flight on the old connection may still be confirmed.
         tokio::spawn(async move {
             sleep(LINGER).await;
             drop(old);
@@ -139,43 +141,45 @@ impl<T: Target + 'static> Publishing<T> {
         Ok(())
     }
 
-    /// Sends a message, over another connection if this one fails.
+    /// Sends a message, and reconnects to the next node if sending fails.
     async fn send(
         &self,
         connection: &mut Connection<T>,
-        flying: &mut JoinSet<(Sent, Ended)>,
-        sent: Sent,
+        in_flight: &mut JoinSet<(InFlightMessage, AttemptResult)>,
+        sent: InFlightMessage,
     ) -> Result<()> {
         let payload = Bytes::copy_from_slice(&sent.number.to_le_bytes());
-        let patience = self.patience;
-        let begun = Instant::now();
+        let confirm_timeout = self.confirm_timeout;
+        let started_at = Instant::now();
         loop {
             let sending = connection.producer.send(super::TOPIC, super::TOPIC, payload.clone());
-            if let Ok(Ok(confirm)) = timeout(patience, sending).await {
-                let sent = Sent { connection: connection.number, ..sent };
-                flying.spawn(async move {
-                    let ended = match timeout(patience, confirm).await {
-                        Ok(Ok(())) => Ended::Confirmed(Instant::now()),
+            if let Ok(Ok(confirm)) = timeout(confirm_timeout, sending).await {
+                let sent = InFlightMessage { connection: connection.number, ..sent };
+                in_flight.spawn(async move {
+                    let result = match timeout(confirm_timeout, confirm).await {
+                        Ok(Ok(())) => AttemptResult::Confirmed(Instant::now()),
                         Ok(Err(_)) => {
-                            sleep(AGAIN_AFTER).await;
-                            Ended::Failed
+                            sleep(RETRY_DELAY).await;
+                            AttemptResult::Failed
                         }
-                        Err(_) => Ended::Failed,
+                        Err(_) => AttemptResult::Failed,
                     };
-                    (sent, ended)
+                    (sent, result)
                 });
                 return Ok(());
             }
-            (begun.elapsed() < PATIENCE).then_some(()).context("no node takes a message")?;
+            (started_at.elapsed() < STEP_TIMEOUT)
+                .then_some(())
+                .context("timed out: no node accepted the message")?;
             self.reconnect(connection, connection.node + 1).await?;
         }
     }
 
-    fn tell(&self, sent: Sent, confirmed: Instant) {
-        self.told.send_if_modified(|newest| {
+    fn record_confirm(&self, sent: InFlightMessage, confirmed: Instant) {
+        self.newest_confirm.send_if_modified(|newest| {
             let newer = sent.due > newest.due;
             if newer {
-                *newest = Newest { due: sent.due, confirmed };
+                *newest = NewestConfirm { due: sent.due, confirmed };
             }
             newer
         });

@@ -1,6 +1,6 @@
-//! Three nats-servers with JetStream.
+//! Starts a cluster of three NATS servers with JetStream, and finds the leader of a stream.
 
-use super::{NODES, PeerError, Peers, find, make_directory, process, write};
+use super::{NODES, PeerCluster, PeerError, find_binary, make_directory, supervised_process, write_file};
 use anyhow::{Context, Result};
 use async_nats::jetstream;
 use quorate_bench::{JetStream, Layout, Target};
@@ -9,101 +9,108 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A server without a leader does not answer: it is asked again.
-const ASK_FOR: Duration = Duration::from_secs(2);
+/// The timeout of a JetStream request. A server without a leader does not respond, so callers retry.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What servers are called, before their number.
-const NAME: &str = "nats";
+/// The prefix of the server names, which is followed by the node number.
+const SERVER_NAME_PREFIX: &str = "nats";
 
-/// When a server syncs what it writes.
+/// When a server syncs its writes to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NatsSync {
-    /// Its default: every two minutes.
+    /// Every two minutes.
     Default,
-    /// Before it confirms.
+    /// Before each confirm.
     Always,
 }
 
-/// Starts a cluster and waits until a stream with a replica on every node can be made.
+/// Starts a cluster and waits until a stream with three replicas can be created.
 ///
-/// The program is looked for below `root`, or where the system has it. Everything is in `directory`, which should be empty.
+/// Uses the binary below `root`, or the system's if `root` is `None`. All files are written to `directory`, which
+/// should be empty.
 ///
 /// # Errors
-/// [`PeerError::NotInstalled`] when there is no nats-server, otherwise what went wrong.
+/// [`PeerError::NotInstalled`] if nats-server is not found, or another variant if the cluster fails to start.
 pub(crate) async fn start_nats(
     root: Option<&Path>,
     directory: &Path,
     sync: NatsSync,
-) -> Result<Peers, PeerError> {
-    let program = find("nats-server", root)?;
+) -> Result<PeerCluster, PeerError> {
+    let program = find_binary("nats-server", root)?;
     let ports = Ports::free(NODES)?;
-    let mut peers = Peers { processes: Vec::new(), addresses: Vec::new(), rabbitmq: None };
-    for (node, &here) in (1..).zip(&ports) {
+    let mut peers = PeerCluster { processes: Vec::new(), addresses: Vec::new(), rabbitmq: None };
+    for (node, &node_ports) in (1..).zip(&ports) {
         let data = directory.join(format!("nats-{node}"));
         make_directory(&data)?;
         let file = directory.join(format!("nats-{node}.conf"));
-        write(&file, &configuration(node, here, &ports, &data, sync))?;
+        write_file(&file, &configuration(node, node_ports, &ports, &data, sync))?;
         let log = directory.join(format!("nats-{node}.log"));
-        // Linked statically: it needs nothing of its root.
-        let line = [program.as_path(), Path::new("--config"), &file].map(|part| part.display().to_string());
-        peers.processes.push(process(format!("nats-server {node}"), line.into(), Vec::new(), log));
-        peers.addresses.push(format!("127.0.0.1:{}", here.client));
+        // nats-server is linked statically, so it runs without a chroot.
+        let command_line =
+            [program.as_path(), Path::new("--config"), &file].map(|part| part.display().to_string());
+        peers.processes.push(supervised_process(
+            format!("nats-server {node}"),
+            command_line.into(),
+            Vec::new(),
+            log,
+        ));
+        peers.addresses.push(format!("127.0.0.1:{}", node_ports.client));
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     peers.start_all()?;
-    peers.wait_listening(&peers.addresses.clone(), begun).await?;
+    peers.wait_listening(&peers.addresses.clone(), started_at).await?;
     let target = JetStream::new(peers.addresses.clone());
-    while let Err(state) = replicates(&target).await {
-        peers.look_again(0, begun, || state).await?;
+    while let Err(state) = check_ready(&target).await {
+        peers.sleep_until_next_check(0, started_at, || state).await?;
     }
     Ok(peers)
 }
 
-/// The node that leads a topic's stream, counted from 0, once every replica is current.
+/// Returns the index, starting at 0, of the node that leads a topic's stream.
 ///
 /// # Errors
-/// When nobody says so.
+/// Fails if JetStream does not respond, the stream has no leader, or a replica has not caught up.
 pub(crate) async fn leader(addresses: &[String], topic: &str) -> Result<usize> {
     let urls: Vec<String> = addresses.iter().map(|address| format!("nats://{address}")).collect();
-    let asked = async {
+    let request = async {
         let context = jetstream::new(async_nats::connect(urls).await?);
         let stream = context.get_stream(topic).await?;
-        let cluster = stream.cached_info().cluster.as_ref().context("it is in no cluster")?;
+        let cluster = stream.cached_info().cluster.as_ref().context("the stream is not replicated")?;
         anyhow::ensure!(cluster.replicas.iter().all(|r| r.current && !r.offline), "a replica is behind");
-        // As `configuration` names them.
-        let leader = cluster.leader.as_deref().and_then(|name| name.strip_prefix(NAME));
-        let number: usize = leader.context("nobody leads")?.parse()?;
+        // Server names are `SERVER_NAME_PREFIX` followed by the node number.
+        let leader = cluster.leader.as_deref().and_then(|name| name.strip_prefix(SERVER_NAME_PREFIX));
+        let number: usize = leader.context("the stream has no leader")?.parse()?;
         Ok(number.saturating_sub(1))
     };
-    timeout(ASK_FOR, asked).await.context("no answer of JetStream")?
+    timeout(REQUEST_TIMEOUT, request).await.context("JetStream did not respond")?
 }
 
-fn configuration(node: u16, here: Ports, all: &[Ports], data: &Path, sync: NatsSync) -> String {
-    let routes: Vec<String> = all.iter().map(|p| format!("\"nats://127.0.0.1:{}\"", p.peer)).collect();
+fn configuration(node: u16, node_ports: Ports, all_ports: &[Ports], data: &Path, sync: NatsSync) -> String {
+    let routes: Vec<String> = all_ports.iter().map(|p| format!("\"nats://127.0.0.1:{}\"", p.peer)).collect();
     let sync = match sync {
         NatsSync::Default => "",
         NatsSync::Always => "sync_interval: always",
     };
     format!(
-        "server_name: {NAME}{node}\n\
+        "server_name: {SERVER_NAME_PREFIX}{node}\n\
          listen: \"127.0.0.1:{client}\"\n\
          jetstream {{ store_dir: {data:?}, {sync} }}\n\
          cluster {{ name: peers, listen: \"127.0.0.1:{peer}\", routes: [{routes}] }}\n",
-        client = here.client,
-        peer = here.peer,
+        client = node_ports.client,
+        peer = node_ports.peer,
         routes = routes.join(", "),
     )
 }
 
-/// Whether there is a leader that knows enough nodes for a stream; the reason why not.
-async fn replicates(target: &JetStream) -> Result<(), String> {
+/// Checks that the cluster is ready by creating and deleting a replicated stream. Returns the reason if that fails.
+async fn check_ready(target: &JetStream) -> Result<(), String> {
     let layout = Layout { topics: vec!["ready".to_owned()], subscriptions: 0 };
-    let asked = async {
+    let request = async {
         target.prepare(&layout).await?;
         target.remove(&layout).await
     };
-    match timeout(ASK_FOR, asked).await {
+    match timeout(REQUEST_TIMEOUT, request).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err("no answer of JetStream".to_owned()),
+        Err(_) => Err("JetStream did not respond".to_owned()),
     }
 }

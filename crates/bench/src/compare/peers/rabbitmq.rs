@@ -1,17 +1,20 @@
-//! Three RabbitMQ nodes without plugins, and the epmd through which Erlang's nodes find each other.
+//! Starts a cluster of three RabbitMQ nodes without plugins, plus epmd, the daemon through which Erlang nodes find each
+//! other. If RabbitMQ is installed in a separate root directory, all processes run in a chroot.
 
-use super::{NODES, PeerError, Peers, READY_PATIENCE, find, make_directory, process, write};
+use super::{
+    NODES, PeerCluster, PeerError, READY_TIMEOUT, find_binary, make_directory, supervised_process, write_file,
+};
 use quorate_processes::{Ports, Process, ProcessError};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
 
-/// Where the cluster's directory is seen below the root.
-const MOUNT: &str = "/mnt";
+/// The mount point of the cluster's directory inside the chroot.
+const MOUNT_POINT: &str = "/mnt";
 
-/// Enters the root $1 with the directory $2 at the mount point $3. In a mount namespace of its own: the mounts end with the
-/// last process that sees them.
-const ENTER: &str = r#"
+/// A shell script that mounts the directory `$2` at `$3` inside the root `$1`, then runs the remaining arguments in a
+/// chroot. It runs in its own mount namespace, so the mounts disappear when its last process exits.
+const CHROOT_SCRIPT: &str = r#"
 mount --bind "$2" "$1$3"
 mount -t proc proc "$1/proc"
 root="$1"
@@ -19,106 +22,109 @@ shift 3
 exec chroot "$root" "$@"
 "#;
 
-/// What Erlang's nodes prove to each other that they belong together; they listen on loopback only.
+/// The shared secret of the Erlang nodes. A fixed value is acceptable because they listen only on loopback.
 const COOKIE: &str = "quorate";
 
-/// To Erlang: no port but on loopback, and no epmd that goes into the background and stays.
-const ERLANG: &str = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}";
+/// Erlang VM flags: do not start a background epmd, which would outlive the cluster, and listen only on loopback.
+const ERLANG_FLAGS: &str = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}";
 
-/// The tool that asks nodes.
-const TOOL: &str = "rabbitmqctl";
+/// The name of RabbitMQ's command-line tool.
+const RABBITMQCTL: &str = "rabbitmqctl";
 
-/// The cluster's programs and files.
+/// The binaries, directory and ports of a RabbitMQ cluster.
 #[derive(Debug)]
 pub(crate) struct Installation {
     root: Option<PathBuf>,
     directory: PathBuf,
     ports: Vec<Ports>,
-    /// `rabbitmqctl`.
-    control: PathBuf,
+    /// The path of `rabbitmqctl`.
+    rabbitmqctl_path: PathBuf,
 }
 
-/// Starts a cluster and waits until its nodes have found each other and take clients.
+/// Starts a cluster and waits until all nodes have joined it and accept clients.
 ///
-/// The program is looked for below `root`, or where the system has it; with a root only root may start it. Everything is in
-/// `directory`, which should be empty, also with a root: it is mounted there.
+/// Uses the installation below `root`, which requires root privileges, or the system's if `root` is `None`. All files
+/// are written to `directory`, which should be empty. With a root, that directory is mounted into the chroot.
 ///
 /// # Errors
-/// [`PeerError::NotInstalled`] when there is no RabbitMQ, otherwise what went wrong.
-pub(crate) async fn start_rabbitmq(root: Option<&Path>, directory: &Path) -> Result<Peers, PeerError> {
-    let [server, control, epmd] =
-        [find("rabbitmq-server", root)?, find("rabbitmqctl", root)?, find("epmd", root)?];
+/// [`PeerError::NotInstalled`] if RabbitMQ is not found, or another variant if the cluster fails to start.
+pub(crate) async fn start_rabbitmq(root: Option<&Path>, directory: &Path) -> Result<PeerCluster, PeerError> {
+    let [server, rabbitmqctl_path, epmd] = [
+        find_binary("rabbitmq-server", root)?,
+        find_binary("rabbitmqctl", root)?,
+        find_binary("epmd", root)?,
+    ];
     let rabbit = Installation {
         root: root.map(Path::to_owned),
         directory: directory.to_owned(),
         ports: Ports::free(NODES)?,
-        control,
+        rabbitmqctl_path,
     };
-    let begun = Instant::now();
-    let daemon = rabbit.epmd(&epmd)?;
-    let mut alone = Peers { processes: vec![daemon], addresses: Vec::new(), rabbitmq: None };
-    alone.start_all()?;
-    alone.wait_listening(&[format!("127.0.0.1:{}", rabbit.epmd_port())], begun).await?;
+    let started_at = Instant::now();
+    let daemon = rabbit.epmd_process(&epmd)?;
+    let mut epmd_only = PeerCluster { processes: vec![daemon], addresses: Vec::new(), rabbitmq: None };
+    epmd_only.start_all()?;
+    epmd_only.wait_listening(&[format!("127.0.0.1:{}", rabbit.epmd_port())], started_at).await?;
     let addresses: Vec<String> = rabbit.ports.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
     let mut processes = (1..=rabbit.ports.len())
         .zip(&rabbit.ports)
-        .map(|(node, &here)| rabbit.node(&server, node, here))
+        .map(|(node, &node_ports)| rabbit.node(&server, node, node_ports))
         .collect::<Result<Vec<_>, _>>()?;
-    processes.append(&mut alone.processes);
-    let mut peers = Peers { processes, addresses, rabbitmq: None };
+    processes.append(&mut epmd_only.processes);
+    let mut peers = PeerCluster { processes, addresses, rabbitmq: None };
     peers.start_all()?;
-    peers.wait_listening(&peers.addresses.clone(), begun).await?;
-    rabbit.formed().await?;
-    peers.check()?;
+    peers.wait_listening(&peers.addresses.clone(), started_at).await?;
+    rabbit.wait_formed().await?;
+    peers.check_running()?;
     peers.rabbitmq = Some(rabbit);
     Ok(peers)
 }
 
 impl Installation {
-    /// Waits until all nodes are in one cluster.
+    /// Waits until all nodes have joined the cluster.
     ///
     /// # Errors
-    /// [`PeerError::Process`] when they do not find each other.
-    pub(crate) async fn formed(&self) -> Result<(), PeerError> {
-        let (nodes, patience) = (self.ports.len().to_string(), READY_PATIENCE.as_secs().to_string());
-        self.tool(&["--timeout", &patience, "await_online_nodes", &nodes]).await.map(drop)
+    /// [`PeerError::Process`] if `rabbitmqctl` fails or times out.
+    pub(crate) async fn wait_formed(&self) -> Result<(), PeerError> {
+        let (nodes, timeout_seconds) = (self.ports.len().to_string(), READY_TIMEOUT.as_secs().to_string());
+        self.run_rabbitmqctl(&["--timeout", &timeout_seconds, "await_online_nodes", &nodes]).await.map(drop)
     }
 
-    /// The node that leads a quorum queue, counted from 0.
+    /// Returns the index, starting at 0, of the node that leads a quorum queue.
     ///
     /// # Errors
-    /// [`PeerError::Process`] when nobody says so.
+    /// [`PeerError::Process`] if `rabbitmqctl` fails or reports no leader.
     pub(crate) async fn leader(&self, queue: &str) -> Result<usize, PeerError> {
-        // `list_queues` does not: it waits in vain for a node that has just come back. A queue's Raft group is called by its
-        // virtual host, which is `/`, and its name.
-        let ask = format!("ra_leaderboard:lookup_leader('%2F_{queue}').");
-        let said = self.tool(&["eval", &ask]).await?;
-        let at = (1..=self.ports.len()).position(|node| said.contains(&node_name(node)));
-        at.ok_or_else(|| self.unready(format!("nobody leads {queue}: {said}")))
+        // `list_queues` is unsuitable because it hangs on a node that has just restarted. The name of a queue's Raft
+        // group consists of the virtual host (`/`, encoded as `%2F`) and the queue name.
+        let expression = format!("ra_leaderboard:lookup_leader('%2F_{queue}').");
+        let output = self.run_rabbitmqctl(&["eval", &expression]).await?;
+        let index = (1..=self.ports.len()).position(|node| output.contains(&node_name(node)));
+        index.ok_or_else(|| self.not_ready_error(format!("queue {queue} has no leader: {output}")))
     }
 
-    /// Runs RabbitMQ's tool; what it says.
-    async fn tool(&self, arguments: &[&str]) -> Result<String, PeerError> {
-        let log = self.log(TOOL);
-        // What it said before is of no use.
+    /// Runs `rabbitmqctl` and returns its output.
+    async fn run_rabbitmqctl(&self, arguments: &[&str]) -> Result<String, PeerError> {
+        let log = self.log(RABBITMQCTL);
+        // Discard the output of the previous call.
         let _ = std::fs::remove_file(&log);
-        let mut tool = self.control(arguments);
+        let mut tool = self.rabbitmqctl_process(arguments);
         tool.start()?;
-        let ended = tool.wait(READY_PATIENCE).await.is_some_and(quorate_processes::Exit::is_clean);
-        let said = std::fs::read_to_string(&log).unwrap_or_default();
-        if ended { Ok(said) } else { Err(self.unready(said)) }
+        let succeeded = tool.wait(READY_TIMEOUT).await.is_some_and(quorate_processes::Exit::is_clean);
+        let output = std::fs::read_to_string(&log).unwrap_or_default();
+        if succeeded { Ok(output) } else { Err(self.not_ready_error(output)) }
     }
 
-    fn unready(&self, state: String) -> PeerError {
-        let (name, log) = (TOOL.to_owned(), self.log(TOOL));
-        PeerError::Process(ProcessError::NotReady { name, waited: READY_PATIENCE, state, log })
+    fn not_ready_error(&self, state: String) -> PeerError {
+        let (name, log) = (RABBITMQCTL.to_owned(), self.log(RABBITMQCTL));
+        PeerError::Process(ProcessError::NotReady { name, waited: READY_TIMEOUT, state, log })
     }
 
-    /// A path in the cluster's directory as its processes see it.
-    fn seen(&self, name: &str) -> String {
+    /// Returns the path of a file in the cluster's directory as the RabbitMQ processes see it.
+    fn visible_path(&self, name: &str) -> String {
         self.root
             .as_deref()
-            .map_or(self.directory.as_path(), |_| Path::new(MOUNT))
+            .map_or(self.directory.as_path(), |_| Path::new(MOUNT_POINT))
             .join(name)
             .display()
             .to_string()
@@ -128,8 +134,8 @@ impl Installation {
         self.directory.join(format!("{name}.log"))
     }
 
-    /// What runs a program, by itself or within the root.
-    fn line(&self, program: &Path, arguments: &[&str]) -> Vec<String> {
+    /// Builds the command line that runs a binary, inside the chroot if there is one.
+    fn command_line(&self, program: &Path, arguments: &[&str]) -> Vec<String> {
         let inside = match &self.root {
             Some(root) => Path::new("/").join(program.strip_prefix(root).unwrap_or(program)),
             None => program.to_owned(),
@@ -137,7 +143,8 @@ impl Installation {
         let mut line = Vec::new();
         if let Some(root) = &self.root {
             let (root, directory) = (root.display().to_string(), self.directory.display().to_string());
-            let enter = ["unshare", "--mount", "sh", "-e", "-c", ENTER, "sh", &root, &directory, MOUNT];
+            let enter =
+                ["unshare", "--mount", "sh", "-e", "-c", CHROOT_SCRIPT, "sh", &root, &directory, MOUNT_POINT];
             line.extend(enter.map(str::to_owned));
         }
         line.push(inside.display().to_string());
@@ -145,18 +152,18 @@ impl Installation {
         line
     }
 
-    /// The first node's port for that: RabbitMQ itself has no use for it without plugins.
+    /// Returns the port for epmd: the first node's HTTP port, which RabbitMQ does not use without plugins.
     fn epmd_port(&self) -> u16 {
         self.ports.first().map_or(0, |ports| ports.http)
     }
 
     fn environment(&self) -> Vec<(String, String)> {
         let mut environment = vec![
-            ("HOME".to_owned(), self.seen("")),
+            ("HOME".to_owned(), self.visible_path("")),
             ("LC_ALL".to_owned(), "C.UTF-8".to_owned()),
             ("ERL_EPMD_ADDRESS".to_owned(), "127.0.0.1".to_owned()),
             ("ERL_EPMD_PORT".to_owned(), self.epmd_port().to_string()),
-            // An address needs no look-up, but counts as a long name.
+            // Node names contain an IP address to avoid DNS lookups, and Erlang treats such names as long names.
             ("RABBITMQ_USE_LONGNAME".to_owned(), "true".to_owned()),
         ];
         if self.root.is_some() {
@@ -165,55 +172,55 @@ impl Installation {
         environment
     }
 
-    fn epmd(&self, program: &Path) -> Result<Process, PeerError> {
+    fn epmd_process(&self, program: &Path) -> Result<Process, PeerError> {
         make_directory(&self.directory)?;
         let cookie = self.directory.join(".erlang.cookie");
-        write(&cookie, COOKIE)?;
-        // Erlang refuses one that others may read.
+        write_file(&cookie, COOKIE)?;
+        // Erlang rejects a cookie file that other users can read.
         std::fs::set_permissions(&cookie, PermissionsExt::from_mode(0o400))
             .map_err(|source| PeerError::Write { path: cookie, source })?;
         let port = self.epmd_port().to_string();
-        let line = self.line(program, &["-port", &port, "-address", "127.0.0.1"]);
-        Ok(process("epmd".to_owned(), line, self.environment(), self.log("epmd")))
+        let line = self.command_line(program, &["-port", &port, "-address", "127.0.0.1"]);
+        Ok(supervised_process("epmd".to_owned(), line, self.environment(), self.log("epmd")))
     }
 
-    fn node(&self, program: &Path, node: usize, here: Ports) -> Result<Process, PeerError> {
+    fn node(&self, program: &Path, node: usize, node_ports: Ports) -> Result<Process, PeerError> {
         let name = format!("rabbitmq-{node}");
         let directory = self.directory.join(&name);
         make_directory(&directory)?;
-        write(&directory.join("rabbitmq.conf"), &self.configuration(here))?;
-        write(&directory.join("enabled_plugins"), "[].\n")?;
-        // Instead of the one in /etc.
-        write(&directory.join("rabbitmq-env.conf"), "")?;
-        let seen = |file: &str| format!("{}/{file}", self.seen(&name));
+        write_file(&directory.join("rabbitmq.conf"), &self.configuration(node_ports))?;
+        write_file(&directory.join("enabled_plugins"), "[].\n")?;
+        // An empty file, so that the one in /etc is not read.
+        write_file(&directory.join("rabbitmq-env.conf"), "")?;
+        let node_file = |file: &str| format!("{}/{file}", self.visible_path(&name));
         let variables = [
             ("NODENAME", node_name(node)),
-            ("DIST_PORT", here.peer.to_string()),
-            ("CONFIG_FILE", seen("rabbitmq.conf")),
-            ("CONF_ENV_FILE", seen("rabbitmq-env.conf")),
-            ("ENABLED_PLUGINS_FILE", seen("enabled_plugins")),
-            ("MNESIA_BASE", seen("data")),
-            ("LOG_BASE", seen("log")),
-            ("PID_FILE", seen("pid")),
-            ("SERVER_ADDITIONAL_ERL_ARGS", ERLANG.to_owned()),
+            ("DIST_PORT", node_ports.peer.to_string()),
+            ("CONFIG_FILE", node_file("rabbitmq.conf")),
+            ("CONF_ENV_FILE", node_file("rabbitmq-env.conf")),
+            ("ENABLED_PLUGINS_FILE", node_file("enabled_plugins")),
+            ("MNESIA_BASE", node_file("data")),
+            ("LOG_BASE", node_file("log")),
+            ("PID_FILE", node_file("pid")),
+            ("SERVER_ADDITIONAL_ERL_ARGS", ERLANG_FLAGS.to_owned()),
         ];
         let mut environment = self.environment();
         environment.extend(variables.map(|(name, value)| (format!("RABBITMQ_{name}"), value)));
-        // The script then becomes the broker instead of waiting for it.
+        // Makes the start script exec the broker instead of running it as a child.
         environment.push(("RUNNING_UNDER_SYSTEMD".to_owned(), "true".to_owned()));
-        let line = self.line(program, &[]);
-        Ok(process(name.clone(), line, environment, self.log(&name)))
+        let line = self.command_line(program, &[]);
+        Ok(supervised_process(name.clone(), line, environment, self.log(&name)))
     }
 
-    fn configuration(&self, here: Ports) -> String {
+    fn configuration(&self, node_ports: Ports) -> String {
         let mut text = format!(
             "listeners.tcp.1 = 127.0.0.1:{}\n\
              log.console = false\n\
              log.file = rabbitmq.log\n\
-             # The default stops publishers on a disk that is merely well filled.\n\
+             # The default limit can block publishers on a disk that still has enough space.\n\
              disk_free_limit.absolute = 50MB\n\
              cluster_formation.peer_discovery_backend = classic_config\n",
-            here.client
+            node_ports.client
         );
         for node in 1..=self.ports.len() {
             let name = node_name(node);
@@ -222,17 +229,22 @@ impl Installation {
         text
     }
 
-    /// RabbitMQ's tool, which asks the first node.
-    fn control(&self, arguments: &[&str]) -> Process {
+    /// Creates a `rabbitmqctl` process that queries the first node.
+    fn rabbitmqctl_process(&self, arguments: &[&str]) -> Process {
         let node = node_name(1);
         let arguments = [&["--node", &node], arguments].concat();
         let port = self.ports.last().map_or(0, |ports| ports.http).to_string();
         let mut environment = self.environment();
-        environment.push(("RABBITMQ_CTL_ERL_ARGS".to_owned(), ERLANG.to_owned()));
+        environment.push(("RABBITMQ_CTL_ERL_ARGS".to_owned(), ERLANG_FLAGS.to_owned()));
         for bound in ["RABBITMQ_CTL_DIST_PORT_MIN", "RABBITMQ_CTL_DIST_PORT_MAX"] {
             environment.push((bound.to_owned(), port.clone()));
         }
-        process(TOOL.to_owned(), self.line(&self.control, &arguments), environment, self.log(TOOL))
+        supervised_process(
+            RABBITMQCTL.to_owned(),
+            self.command_line(&self.rabbitmqctl_path, &arguments),
+            environment,
+            self.log(RABBITMQCTL),
+        )
     }
 }
 

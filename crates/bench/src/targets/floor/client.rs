@@ -1,6 +1,9 @@
-//! The client of the floor: frames out, counts back.
+//! The client of the floor, a minimal replicated log that serves as a baseline.
+//!
+//! The client sends each message as a length-prefixed frame. The leader replies with the total number of messages that
+//! it has confirmed on this connection.
 
-use crate::target::{Consumer, Delivered, Layout, Producer, Target};
+use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::io;
@@ -11,28 +14,28 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Three processes of the floor, known by the one that takes frames.
+/// A floor cluster, identified by the address of its leader.
 #[derive(Clone, Debug)]
 pub struct Floor {
     address: String,
 }
 
-/// What the client of the floor may fail with.
+/// An error of the floor's client.
 #[derive(Debug, Error)]
 pub enum FloorError {
     /// The connection failed.
     #[error("the connection to the floor failed: {0}")]
     Io(#[from] io::Error),
-    /// It ended before everything was confirmed.
-    #[error("the floor ended the connection")]
-    Ended,
-    /// It delivers nothing.
+    /// The connection was closed before all messages were confirmed.
+    #[error("the floor closed the connection")]
+    ConnectionClosed,
+    /// The load needs consumers, which the floor does not support.
     #[error("the floor has no consumers")]
     NoConsumers,
 }
 
 impl Floor {
-    /// `address`: of the first process.
+    /// Creates a target for the leader at `address`.
     #[must_use]
     pub fn new(address: String) -> Self {
         Self { address }
@@ -53,8 +56,8 @@ impl Target for Floor {
         stream.set_nodelay(true)?;
         let (input, output) = stream.into_split();
         let shared = Arc::new(Shared::default());
-        tokio::spawn(write(output, Arc::clone(&shared)));
-        tokio::spawn(read(input, Arc::clone(&shared)));
+        tokio::spawn(write_frames(output, Arc::clone(&shared)));
+        tokio::spawn(read_confirms(input, Arc::clone(&shared)));
         Ok(FloorProducer { shared, window: Arc::new(Semaphore::new(window as usize)) })
     }
 
@@ -75,7 +78,7 @@ impl Target for Floor {
 #[derive(Debug, Default)]
 struct Shared {
     queue: Mutex<Queue>,
-    filled: Notify,
+    wake_writer: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -90,7 +93,7 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nothing is confirmed any more.
+    /// Marks the connection as closed and fails all pending confirms.
     fn close(&self) {
         let mut queue = self.queue();
         queue.closed = true;
@@ -108,7 +111,7 @@ pub struct FloorProducer {
 impl Drop for FloorProducer {
     fn drop(&mut self) {
         self.shared.queue().closed = true;
-        self.shared.filled.notify_one();
+        self.shared.wake_writer.notify_one();
     }
 }
 
@@ -117,22 +120,23 @@ impl Producer for FloorProducer {
     type Confirm = Confirm;
 
     async fn send(&mut self, _topic: &str, _subject: &str, payload: Bytes) -> Result<Confirm, FloorError> {
-        let room = Arc::clone(&self.window).acquire_owned().await.map_err(|_| FloorError::Ended)?;
+        let permit =
+            Arc::clone(&self.window).acquire_owned().await.map_err(|_| FloorError::ConnectionClosed)?;
         let (sender, receiver) = oneshot::channel();
         let mut queue = self.shared.queue();
         if queue.closed {
-            return Err(FloorError::Ended);
+            return Err(FloorError::ConnectionClosed);
         }
         queue.bytes.put_u32_le(u32::try_from(payload.len()).unwrap_or(u32::MAX));
         queue.bytes.extend_from_slice(&payload);
-        queue.unconfirmed.push_back((sender, room));
+        queue.unconfirmed.push_back((sender, permit));
         drop(queue);
-        self.shared.filled.notify_one();
+        self.shared.wake_writer.notify_one();
         Ok(Confirm(receiver))
     }
 }
 
-/// Resolves when two of the three have the message on disk.
+/// Resolves when two of the three processes have synced the message.
 #[derive(Debug)]
 pub struct Confirm(oneshot::Receiver<()>);
 
@@ -143,13 +147,13 @@ impl Future for Confirm {
         mut self: std::pin::Pin<&mut Self>,
         context: &mut std::task::Context<'_>,
     ) -> std::task::Poll<Self::Output> {
-        std::pin::Pin::new(&mut self.0).poll(context).map_err(|_| FloorError::Ended)
+        std::pin::Pin::new(&mut self.0).poll(context).map_err(|_| FloorError::ConnectionClosed)
     }
 }
 
-async fn write(mut output: OwnedWriteHalf, shared: Arc<Shared>) {
+async fn write_frames(mut output: OwnedWriteHalf, shared: Arc<Shared>) {
     loop {
-        let filled = shared.filled.notified();
+        let wake_writer = shared.wake_writer.notified();
         let (bytes, closed) = {
             let mut queue = shared.queue();
             (queue.bytes.split(), queue.closed && queue.unconfirmed.is_empty())
@@ -158,42 +162,42 @@ async fn write(mut output: OwnedWriteHalf, shared: Arc<Shared>) {
             if closed {
                 return;
             }
-            filled.await;
+            wake_writer.await;
         } else if output.write_all(&bytes).await.is_err() {
             return shared.close();
         }
     }
 }
 
-async fn read(mut input: OwnedReadHalf, shared: Arc<Shared>) {
-    let mut known = 0;
+async fn read_confirms(mut input: OwnedReadHalf, shared: Arc<Shared>) {
+    let mut confirmed_total = 0;
     while let Ok(count) = input.read_u64_le().await {
-        let newly = usize::try_from(count.saturating_sub(known)).unwrap_or(usize::MAX);
-        known = count;
+        let newly_confirmed = usize::try_from(count.saturating_sub(confirmed_total)).unwrap_or(usize::MAX);
+        confirmed_total = count;
         let confirmed: Vec<_> = {
             let mut queue = shared.queue();
-            let newly = newly.min(queue.unconfirmed.len());
-            queue.unconfirmed.drain(..newly).collect()
+            let newly_confirmed = newly_confirmed.min(queue.unconfirmed.len());
+            queue.unconfirmed.drain(..newly_confirmed).collect()
         };
-        for (confirmed, room) in confirmed {
-            // A caller that does not wait need not hear of it.
+        for (confirmed, permit) in confirmed {
+            // The caller may have dropped its `Confirm`.
             let _ = confirmed.send(());
-            drop(room);
+            drop(permit);
         }
-        shared.filled.notify_one();
+        shared.wake_writer.notify_one();
     }
     shared.close();
-    shared.filled.notify_one();
+    shared.wake_writer.notify_one();
 }
 
-/// There are none.
+/// An uninhabited type, because the floor does not support consumers.
 #[derive(Debug)]
 pub enum NoConsumer {}
 
 impl Consumer for NoConsumer {
     type Error = FloorError;
 
-    async fn next(&mut self) -> Option<Result<Delivered, FloorError>> {
+    async fn next(&mut self) -> Option<Result<DeliveredMessage, FloorError>> {
         match *self {}
     }
 

@@ -1,9 +1,10 @@
-//! The floor: the least program that could keep the promise. Three processes; the first takes frames, appends them to a file
-//! and syncs it, hands them to the two others, which do the same, and confirms what two have on disk. No broker: no routing,
-//! no consumers, no election, no recovery.
+//! The *floor*: a minimal replicated log that shows the lowest possible cost of syncing each message on a majority.
+//!
+//! It consists of three processes. The leader receives messages, sends them to two followers, and confirms them when it
+//! and one follower have synced them to a file. There is no routing, consuming, election or recovery.
 
 mod client;
 mod node;
 
 pub use client::{Floor, FloorError};
-pub use node::{FLOOR_FILE_BYTES, FloorNode, serve};
+pub use node::{FLOOR_FILE_BYTES, FloorConfig, serve};

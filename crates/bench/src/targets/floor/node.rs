@@ -1,4 +1,7 @@
-//! A process of the floor. Threads and blocking calls: nothing is less.
+//! One process of the floor, a minimal replicated log. Uses threads and blocking calls for the lowest overhead.
+//!
+//! A *frame* is one length-prefixed message from a client. The leader combines all waiting frames into a *chunk*, which
+//! is the unit of replication and syncing. Chunks are numbered from 1.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -9,66 +12,66 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-/// The file is written round and round: what is measured is writing, not a disk that fills up. Written with zeros first,
-/// because overwriting is what a log that recycles its files does.
+/// The size of the log file, which is overwritten cyclically so that the disk does not fill up. The file is filled with
+/// zeros first, because a log that recycles its files also overwrites existing blocks.
 pub const FLOOR_FILE_BYTES: u64 = 256 << 20;
-/// Taken from a connection at a time.
+/// The size of a connection's read buffer.
 const READ_BYTES: usize = 1 << 20;
-/// What one write may hold.
+/// The maximum size of one write to the leader's file.
 const WRITE_BYTES_MAX: usize = 8 << 20;
-/// A chunk between the processes and a frame of a client both begin with their length.
+/// The size of the length prefix of frames and chunks.
 const LEN_BYTES: usize = 4;
 
-/// What a process of the floor is told.
+/// The configuration of one floor process.
 #[derive(Clone, Debug)]
-pub struct FloorNode {
-    /// Where it listens.
+pub struct FloorConfig {
+    /// The address to listen on.
     pub listen: SocketAddr,
-    /// The two others, for the one that takes the frames; empty for those.
+    /// The addresses of the two followers if this process is the leader. Empty for a follower.
     pub followers: Vec<SocketAddr>,
-    /// Its file.
+    /// The path of the log file.
     pub file: PathBuf,
-    /// Whether nothing is overwritten and the file grows: then it is not written with zeros first.
+    /// Whether the file grows instead of being overwritten. A growing file is not filled with zeros first.
     pub keep: bool,
 }
 
-/// Serves for ever.
+/// Runs a floor process until it fails or is killed.
 ///
 /// # Errors
-/// When the file or the network refuses.
-pub fn serve(node: &FloorNode) -> io::Result<()> {
+/// Returns any I/O error of the log file or the network.
+pub fn serve(node: &FloorConfig) -> io::Result<()> {
     let log = Log::create(node)?;
     let listener = TcpListener::bind(node.listen)?;
     if node.followers.is_empty() {
-        return follow(&listener, log);
+        return run_follower(&listener, log);
     }
-    lead(&listener, &node.followers, log)
+    run_leader(&listener, &node.followers, log)
 }
 
 struct Log {
     file: File,
     end: u64,
-    /// Where it begins anew.
-    round: u64,
+    /// The file offset at which writing wraps around to the start.
+    wrap_offset: u64,
 }
 
 impl Log {
-    fn create(node: &FloorNode) -> io::Result<Self> {
+    fn create(node: &FloorConfig) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         let file = options.create(true).truncate(true).write(true).read(true).open(&node.file)?;
         if node.keep {
-            return Ok(Self { file, end: 0, round: u64::MAX });
+            return Ok(Self { file, end: 0, wrap_offset: u64::MAX });
         }
         let zeros = vec![0; READ_BYTES];
         for offset in (0..FLOOR_FILE_BYTES).step_by(READ_BYTES) {
             file.write_all_at(&zeros, offset)?;
         }
         file.sync_all()?;
-        Ok(Self { file, end: 0, round: FLOOR_FILE_BYTES })
+        Ok(Self { file, end: 0, wrap_offset: FLOOR_FILE_BYTES })
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.end + bytes.len() as u64 > self.round {
+        if self.end + bytes.len() as u64 > self.wrap_offset {
             self.end = 0;
         }
         self.file.write_all_at(bytes, self.end)?;
@@ -77,8 +80,8 @@ impl Log {
     }
 }
 
-/// Appends each chunk and says how many there were.
-fn follow(listener: &TcpListener, mut log: Log) -> io::Result<()> {
+/// Runs a follower: appends and syncs each chunk, then replies with the number of chunks so far.
+fn run_follower(listener: &TcpListener, mut log: Log) -> io::Result<()> {
     let (leader, _) = listener.accept()?;
     leader.set_nodelay(true)?;
     let (mut input, mut output) = (BufReader::with_capacity(READ_BYTES, leader.try_clone()?), leader);
@@ -94,21 +97,21 @@ fn follow(listener: &TcpListener, mut log: Log) -> io::Result<()> {
     }
 }
 
-/// What the connections have brought and nobody has written yet.
+/// Frames that have been received but not yet written.
 #[derive(Default)]
 struct Inbox {
     bytes: Vec<u8>,
-    /// Messages of each connection in them.
+    /// The number of messages in `bytes`, by connection number.
     messages: BTreeMap<usize, u64>,
 }
 
-/// What is written and not yet confirmed.
+/// The leader's view of which chunks are synced and confirmed.
 #[derive(Default)]
-struct Progress {
-    /// Chunks on this process's disk, and on each other's.
-    own: u64,
+struct ReplicationState {
+    /// The number of chunks that the leader has synced. `followers` has the same count for each follower.
+    leader_synced: u64,
     followers: Vec<u64>,
-    /// What each chunk after the last confirmed one holds.
+    /// For each unconfirmed chunk, the number of its messages by connection number.
     chunks: BTreeMap<u64, BTreeMap<usize, u64>>,
     confirmed: u64,
     clients: BTreeMap<usize, (TcpStream, u64)>,
@@ -117,41 +120,41 @@ struct Progress {
 #[derive(Default)]
 struct Shared {
     inbox: Mutex<Inbox>,
-    filled: Condvar,
-    progress: Mutex<Progress>,
+    inbox_not_empty: Condvar,
+    progress: Mutex<ReplicationState>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn lead(listener: &TcpListener, followers: &[SocketAddr], log: Log) -> io::Result<()> {
+fn run_leader(listener: &TcpListener, followers: &[SocketAddr], log: Log) -> io::Result<()> {
     let shared = Arc::new(Shared::default());
     let mut links = Vec::new();
-    for (at, address) in followers.iter().enumerate() {
+    for (index, address) in followers.iter().enumerate() {
         let link = TcpStream::connect(address)?;
         link.set_nodelay(true)?;
         lock(&shared.progress).followers.push(0);
-        let (answers, shared) = (link.try_clone()?, Arc::clone(&shared));
-        thread::spawn(move || hear(answers, at, &shared));
+        let (link_reader, shared) = (link.try_clone()?, Arc::clone(&shared));
+        thread::spawn(move || read_follower_acks(link_reader, index, &shared));
         links.push(link);
     }
     {
         let shared = Arc::clone(&shared);
-        thread::spawn(move || write(log, links, &shared));
+        thread::spawn(move || run_group_commit(log, links, &shared));
     }
     for (number, client) in listener.incoming().enumerate() {
         let client = client?;
         client.set_nodelay(true)?;
         lock(&shared.progress).clients.insert(number, (client.try_clone()?, 0));
         let shared = Arc::clone(&shared);
-        thread::spawn(move || take(client, number, &shared));
+        thread::spawn(move || read_client_frames(client, number, &shared));
     }
     Ok(())
 }
 
-/// Takes whole frames from a connection until it ends.
-fn take(mut client: TcpStream, number: usize, shared: &Shared) -> io::Result<()> {
+/// Moves complete frames from a client connection to the inbox until the client disconnects.
+fn read_client_frames(mut client: TcpStream, number: usize, shared: &Shared) -> io::Result<()> {
     let (mut buffer, mut filled) = (vec![0; READ_BYTES], 0);
     loop {
         let read = client.read(buffer.get_mut(filled..).unwrap_or_default())?;
@@ -160,34 +163,36 @@ fn take(mut client: TcpStream, number: usize, shared: &Shared) -> io::Result<()>
             return Ok(());
         }
         filled += read;
-        let (mut whole, mut messages) = (0, 0);
-        while let Some((len, _)) = buffer.get(whole..filled).and_then(|rest| rest.split_first_chunk()) {
-            let end = whole + LEN_BYTES + u32::from_le_bytes(*len) as usize;
+        let (mut complete_bytes, mut messages) = (0, 0);
+        while let Some((len, _)) =
+            buffer.get(complete_bytes..filled).and_then(|rest| rest.split_first_chunk())
+        {
+            let end = complete_bytes + LEN_BYTES + u32::from_le_bytes(*len) as usize;
             if end > filled {
                 break;
             }
-            (whole, messages) = (end, messages + 1);
+            (complete_bytes, messages) = (end, messages + 1);
         }
         if messages == 0 {
             continue;
         }
         let mut inbox = lock(&shared.inbox);
-        inbox.bytes.extend_from_slice(buffer.get(..whole).unwrap_or_default());
+        inbox.bytes.extend_from_slice(buffer.get(..complete_bytes).unwrap_or_default());
         *inbox.messages.entry(number).or_default() += messages;
         drop(inbox);
-        shared.filled.notify_one();
-        buffer.copy_within(whole..filled, 0);
-        filled -= whole;
+        shared.inbox_not_empty.notify_one();
+        buffer.copy_within(complete_bytes..filled, 0);
+        filled -= complete_bytes;
     }
 }
 
-/// Everything that has come, one write and one sync; then what has come meanwhile.
-fn write(mut log: Log, mut links: Vec<TcpStream>, shared: &Shared) -> io::Result<()> {
+/// The leader's group commit loop: takes all waiting frames, sends them to the followers, then writes and syncs them.
+fn run_group_commit(mut log: Log, mut links: Vec<TcpStream>, shared: &Shared) -> io::Result<()> {
     for number in 1.. {
         let chunk = {
             let waiting = lock(&shared.inbox);
             let mut inbox = shared
-                .filled
+                .inbox_not_empty
                 .wait_while(waiting, |inbox| inbox.bytes.is_empty())
                 .unwrap_or_else(PoisonError::into_inner);
             std::mem::take(&mut *inbox)
@@ -201,39 +206,39 @@ fn write(mut log: Log, mut links: Vec<TcpStream>, shared: &Shared) -> io::Result
             log.append(part)?;
         }
         let mut progress = lock(&shared.progress);
-        progress.own = number;
-        progress.confirm();
+        progress.leader_synced = number;
+        progress.send_confirms();
     }
     Ok(())
 }
 
-fn hear(mut answers: TcpStream, at: usize, shared: &Shared) -> io::Result<()> {
+fn read_follower_acks(mut link_reader: TcpStream, index: usize, shared: &Shared) -> io::Result<()> {
     loop {
         let mut count = [0; 8];
-        answers.read_exact(&mut count)?;
+        link_reader.read_exact(&mut count)?;
         let mut progress = lock(&shared.progress);
-        if let Some(known) = progress.followers.get_mut(at) {
-            *known = u64::from_le_bytes(count);
+        if let Some(synced) = progress.followers.get_mut(index) {
+            *synced = u64::from_le_bytes(count);
         }
-        progress.confirm();
+        progress.send_confirms();
     }
 }
 
-impl Progress {
-    /// Tells each connection how many of its messages two of the three have on disk.
-    fn confirm(&mut self) {
-        let safe = self.own.min(self.followers.iter().copied().max().unwrap_or(0));
-        let mut told = BTreeMap::new();
-        while self.confirmed < safe {
+impl ReplicationState {
+    /// Sends each client the number of its messages that the leader and at least one follower have synced.
+    fn send_confirms(&mut self) {
+        let committed = self.leader_synced.min(self.followers.iter().copied().max().unwrap_or(0));
+        let mut newly_confirmed = BTreeMap::new();
+        while self.confirmed < committed {
             self.confirmed += 1;
             for (client, messages) in self.chunks.remove(&self.confirmed).unwrap_or_default() {
-                *told.entry(client).or_insert(0) += messages;
+                *newly_confirmed.entry(client).or_insert(0) += messages;
             }
         }
-        for (number, messages) in told {
+        for (number, messages) in newly_confirmed {
             let Some((client, count)) = self.clients.get_mut(&number) else { continue };
             *count += messages;
-            // One that is gone needs no answer.
+            // The client may have disconnected.
             let _ = client.write_all(&count.to_le_bytes());
         }
     }

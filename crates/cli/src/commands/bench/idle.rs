@@ -1,26 +1,26 @@
-//! What nodes cost that have nothing to do, and how long a node takes to start.
+//! `quorate bench --idle`: measures the startup time of nodes, and their CPU and memory use while idle.
 
 use crate::failure::Failure;
 use crate::output::{Output, table};
-use crate::throwaway::Throwaway;
+use crate::temp_cluster::TempCluster;
 use quorate_processes::Usage;
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;
 
-/// What a start leaves to do (the first checkpoint, freed memory) is not idleness.
-const SETTLE: Duration = Duration::from_secs(6);
+/// Wait before measuring, so that the work after a start (first checkpoint, freeing memory) is not counted.
+const WARM_UP: Duration = Duration::from_secs(6);
 
-/// What was seen.
+/// The result of the measurement.
 #[derive(Debug, Serialize)]
 struct IdleReport {
-    /// From the start of the first of three processes until all three served.
+    /// Time from the start of the first of three processes until all three were ready.
     cluster_start_seconds: f64,
-    /// One node alone with an empty directory, from the start of the process until it served.
+    /// Time from the start of a single node with an empty data directory until it was ready.
     node_start_seconds: f64,
-    /// How long it was watched.
+    /// Duration of the measurement.
     seconds: f64,
-    /// All nodes together, of one core.
+    /// CPU use of all nodes together, in percent of one core.
     cpu_percent: f64,
     nodes: Vec<IdleNode>,
 }
@@ -34,13 +34,13 @@ struct IdleNode {
 
 pub(super) async fn run(dir: Option<&Path>, duration: Duration, output: Output) -> Result<(), Failure> {
     let spinner = output.spinner("starting one node");
-    let alone = Throwaway::start(1, dir, &[]).await?;
-    let node_start_seconds = alone.formed_in.as_secs_f64();
-    alone.stop(false).await?;
+    let single_node = TempCluster::start(1, dir, &[]).await?;
+    let node_start_seconds = single_node.startup_time.as_secs_f64();
+    single_node.stop(false).await?;
     spinner.set_message("starting three nodes");
-    let cluster = Throwaway::start(3, dir, &[]).await?;
-    spinner.set_message(format!("watching for {} s", duration.as_secs()));
-    tokio::time::sleep(SETTLE).await;
+    let cluster = TempCluster::start(3, dir, &[]).await?;
+    spinner.set_message(format!("measuring for {} s", duration.as_secs()));
+    tokio::time::sleep(WARM_UP).await;
     let before = usages(&cluster)?;
     tokio::time::sleep(duration).await;
     let after = usages(&cluster)?;
@@ -56,7 +56,7 @@ pub(super) async fn run(dir: Option<&Path>, duration: Duration, output: Output) 
         })
         .collect();
     let report = IdleReport {
-        cluster_start_seconds: cluster.formed_in.as_secs_f64(),
+        cluster_start_seconds: cluster.startup_time.as_secs_f64(),
         node_start_seconds,
         seconds: duration.as_secs_f64(),
         cpu_percent: nodes.iter().map(|n| n.cpu_percent).sum(),
@@ -71,7 +71,7 @@ fn text(report: &IdleReport) -> String {
         vec![n.node.to_string(), format!("{:.2}", n.cpu_percent), format!("{:.1}", n.memory_megabytes)]
     };
     format!(
-        "idle for {:.0} s: {:.2} % of one core in all\n{}\none node started in {:.2} s, the cluster in {:.2} s",
+        "idle for {:.0} s: {:.2} % of one core in total\n{}\none node started in {:.2} s, the cluster in {:.2} s",
         report.seconds,
         report.cpu_percent,
         table(&["NODE", "CPU %", "MEMORY MB"], report.nodes.iter().map(row).collect()),
@@ -80,6 +80,6 @@ fn text(report: &IdleReport) -> String {
     )
 }
 
-fn usages(cluster: &Throwaway) -> Result<Vec<(u64, Usage)>, Failure> {
+fn usages(cluster: &TempCluster) -> Result<Vec<(u64, Usage)>, Failure> {
     cluster.processes.nodes().iter().map(|node| Ok((node.spec().id, node.usage()?))).collect()
 }

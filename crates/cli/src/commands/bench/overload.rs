@@ -1,115 +1,121 @@
-//! What becomes of a cluster to which ten times as much is offered as it can take.
+//! `quorate bench --overload`: measures throughput and memory use while a cluster is offered ten times its peak load.
 
-use super::{BenchArgs, asked, measured, on_cluster};
-use crate::access::Reach;
-use crate::clients::starting_at;
+use super::{BenchArgs, measure_load, requested_load, with_cluster};
+use crate::access::ClusterTarget;
+use crate::clients::client_starting_at;
 use crate::failure::Failure;
 use crate::output::{Output, table};
-use quorate_bench::{Flood, Load, Pace, Report, Until};
+use quorate_bench::{FloodStats, Load, Pace, Report, StopCondition};
 use quorate_client::Client;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// How many times the peak is offered, and by how many times as many publishers.
-const TIMES: u32 = 10;
-/// The peak is that of a while that is long enough for a first snapshot and the first segments.
-const PEAK_LASTS_MAX: Duration = Duration::from_secs(30);
-/// How often the nodes are asked for their memory.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The factor by which both the peak rate and the number of publishers are multiplied.
+const OVERLOAD_FACTOR: u32 = 10;
+/// Maximum duration of the peak measurement. It is long enough to include the first snapshot and the first segments.
+const PEAK_DURATION_MAX: Duration = Duration::from_secs(30);
+/// Time between two samples of the nodes' memory use.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What was seen.
+/// The result of the measurement.
 #[derive(Debug, Serialize)]
 struct OverloadReport {
     peak_messages_per_second: f64,
     offered_messages_per_second: f64,
-    /// Confirmed, while ten times the peak was offered.
+    /// Rate of confirmed messages under overload.
     goodput_messages_per_second: f64,
     goodput_to_peak: f64,
     seconds: f64,
-    /// Messages.
-    flood: Flood,
-    /// Of the peak, and under overload, until the confirm.
+    /// Message counts under overload.
+    flood: FloodStats,
+    /// The 99th percentile of the confirm latency, at the peak and under overload.
     p99_ms: [f64; 2],
     nodes: Vec<Memory>,
 }
 
-/// Resident memory of a node, in millions of bytes.
+/// Resident memory of a node, in megabytes (10^6 bytes).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 struct Memory {
     node: u64,
-    /// Before the overload.
+    /// Memory use before the overload.
     before: f64,
-    /// At most, in the first half of it
+    /// Maximum in the first half of the overload.
     first_half_max: f64,
-    /// and in the second: no more than in the first, if it is bounded.
+    /// Maximum in the second half. If memory use is bounded, it does not exceed that of the first half.
     second_half_max: f64,
 }
 
-pub(super) async fn run(args: &BenchArgs, lasts: Duration, output: Output) -> Result<(), Failure> {
-    let report = on_cluster(args, output, async |reach| overload(args, reach, lasts, output).await).await?;
+pub(super) async fn run(args: &BenchArgs, duration: Duration, output: Output) -> Result<(), Failure> {
+    let report =
+        with_cluster(args, output, async |cluster| overload(args, cluster, duration, output).await).await?;
     output.result(text(&report), &report)
 }
 
 async fn overload(
     args: &BenchArgs,
-    reach: &Reach,
-    lasts: Duration,
+    cluster: &ClusterTarget,
+    duration: Duration,
     output: Output,
 ) -> Result<OverloadReport, Failure> {
-    output.note("the peak:");
-    let peak = Load { until: Until::Elapsed(lasts.min(PEAK_LASTS_MAX)), ..asked(args) };
-    let peak = measured(&peak, reach, output).await?;
-    let per_second = whole(peak.publish.messages_per_second * f64::from(TIMES));
-    output.note(format!("{per_second} messages a second are offered:"));
+    output.note("measuring the peak throughput");
+    let peak =
+        Load { until: StopCondition::Elapsed(duration.min(PEAK_DURATION_MAX)), ..requested_load(args) };
+    let peak = measure_load(&peak, cluster, output).await?;
+    let per_second = rate_to_integer(peak.publish.messages_per_second * f64::from(OVERLOAD_FACTOR));
+    output.note(format!("offering {per_second} messages per second"));
     let flood = Load {
-        topic: format!("{}-flood", asked(args).topic),
-        producers: args.producers.saturating_mul(TIMES),
-        until: Until::Elapsed(lasts),
+        topic: format!("{}-flood", requested_load(args).topic),
+        producers: args.producers.saturating_mul(OVERLOAD_FACTOR),
+        until: StopCondition::Elapsed(duration),
         pace: Pace::Flood { per_second },
-        ..asked(args)
+        ..requested_load(args)
     };
-    let client = starting_at(reach, 0)?;
-    let before = memory(&client).await.unwrap_or_default();
-    let (flooded, seen) = watched(&flood, reach, &client, lasts, output).await?;
-    Ok(report(&peak, &flooded, &before, &seen, lasts))
+    let client = client_starting_at(cluster, 0)?;
+    let before = sample_memory(&client).await.unwrap_or_default();
+    let (flooded, memory_peaks) = run_and_sample_memory(&flood, cluster, &client, duration, output).await?;
+    Ok(report(&peak, &flooded, &before, &memory_peaks, duration))
 }
 
-/// Rates are far below 2^52, and not negative.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "see above")]
-fn whole(rate: f64) -> u64 {
+/// Truncates a rate to an integer of at least 1.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "rates are positive and far below 2^52"
+)]
+fn rate_to_integer(rate: f64) -> u64 {
     rate.max(1.0) as u64
 }
 
-/// By node.
-type MemoryOf = BTreeMap<u64, u64>;
+/// Resident bytes by node id.
+type MemoryByNode = BTreeMap<u64, u64>;
 
-/// Resident bytes of each node that answers.
-async fn memory(client: &Client) -> Option<MemoryOf> {
-    let nodes = client.figures(1).await.ok()?;
+/// Returns the resident bytes of each reachable node.
+async fn sample_memory(client: &Client) -> Option<MemoryByNode> {
+    let nodes = client.stats(1).await.ok()?;
     let known = nodes.into_iter().filter(|node| node.reachable);
     Some(known.map(|node| (node.node, node.memory_used_bytes)).collect())
 }
 
-/// The flood, and the most that each node used in the first half of it and in the second.
-async fn watched(
+/// Runs the overload. Returns its report, and each node's maximum memory use in the first and in the second half.
+async fn run_and_sample_memory(
     flood: &Load,
-    reach: &Reach,
+    cluster: &ClusterTarget,
     client: &Client,
-    lasts: Duration,
+    duration: Duration,
     output: Output,
-) -> Result<(Report, [MemoryOf; 2]), Failure> {
-    let mut seen = [MemoryOf::new(), MemoryOf::new()];
-    let begun = Instant::now();
-    let mut looks = interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+) -> Result<(Report, [MemoryByNode; 2]), Failure> {
+    let mut memory_peaks = [MemoryByNode::new(), MemoryByNode::new()];
+    let started = Instant::now();
+    let mut ticks = interval(SAMPLE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let watching = async {
         loop {
-            looks.tick().await;
-            // A node that is too busy to say is asked again.
-            let Some(now) = memory(client).await else { continue };
-            let half = &mut seen[usize::from(begun.elapsed() > lasts / 2)];
+            ticks.tick().await;
+            // If the node is too busy to answer, skip this sample.
+            let Some(now) = sample_memory(client).await else { continue };
+            let half = &mut memory_peaks[usize::from(started.elapsed() > duration / 2)];
             for (node, bytes) in now {
                 let most = half.entry(node).or_default();
                 *most = bytes.max(*most);
@@ -118,29 +124,29 @@ async fn watched(
     };
     let flooded: Result<Report, Failure> = tokio::select! {
         biased;
-        flooded = measured(flood, reach, output) => flooded,
+        flooded = measure_load(flood, cluster, output) => flooded,
         () = watching => Err(Failure::Interrupted),
     };
-    Ok((flooded?, seen))
+    Ok((flooded?, memory_peaks))
 }
 
 fn report(
     peak: &Report,
     flooded: &Report,
-    before: &MemoryOf,
-    seen: &[MemoryOf; 2],
-    lasts: Duration,
+    before: &MemoryByNode,
+    memory_peaks: &[MemoryByNode; 2],
+    duration: Duration,
 ) -> OverloadReport {
-    let seconds = lasts.as_secs_f64().max(f64::MIN_POSITIVE);
+    let seconds = duration.as_secs_f64().max(f64::MIN_POSITIVE);
     let flood = flooded.flood.unwrap_or_default();
     let goodput = flooded.publish.messages_per_second;
     let peak_rate = peak.publish.messages_per_second;
-    let megabytes = |of: &MemoryOf, node: &u64| of.get(node).copied().unwrap_or_default() as f64 / 1e6;
+    let megabytes = |of: &MemoryByNode, node: &u64| of.get(node).copied().unwrap_or_default() as f64 / 1e6;
     let of_node = |node: &u64| Memory {
         node: *node,
         before: megabytes(before, node),
-        first_half_max: megabytes(&seen[0], node),
-        second_half_max: megabytes(&seen[1], node),
+        first_half_max: megabytes(&memory_peaks[0], node),
+        second_half_max: megabytes(&memory_peaks[1], node),
     };
     OverloadReport {
         peak_messages_per_second: peak_rate,
@@ -159,10 +165,10 @@ fn text(report: &OverloadReport) -> String {
         let shown = [m.before, m.first_half_max, m.second_half_max].map(|mb| format!("{mb:.0}"));
         std::iter::once(m.node.to_string()).chain(shown).collect()
     };
-    let header = ["NODE", "MEMORY MB BEFORE", "MOST IN THE FIRST HALF", "IN THE SECOND"];
+    let header = ["NODE", "MEMORY MB BEFORE", "MAX IN FIRST HALF", "MAX IN SECOND HALF"];
     format!(
-        "peak {:.0} messages a second; offered {:.0} for {:.0} s; confirmed {:.0}: {:.0} % of the peak\n\
-         {} sent, {} of them failed; p99 {:.1} ms at the peak, {:.1} ms under overload\n{}",
+        "peak {:.0} messages/s; offered {:.0}/s for {:.0} s; confirmed {:.0}/s ({:.0} % of the peak)\n\
+         {} sent, {} failed; p99 {:.1} ms at the peak, {:.1} ms under overload\n{}",
         report.peak_messages_per_second,
         report.offered_messages_per_second,
         report.seconds,

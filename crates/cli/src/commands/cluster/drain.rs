@@ -1,4 +1,5 @@
-//! `quorate cluster drain` and `quorate cluster undrain`
+//! `quorate cluster drain` and `undrain`. Draining moves leadership and clients off a node, so that it can be stopped
+//! safely.
 
 use crate::args::ClientArgs;
 use crate::clients::connect;
@@ -18,13 +19,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Consecutive checks that must agree. A busy node that misses one check must not count as stopped.
 const CHECKS_TO_AGREE: u32 = 4;
 
-/// The node that a command is about.
+/// The node to drain or undrain.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 pub(super) struct Target {
     /// The node's id.
     node: Option<u64>,
-    /// The first node of --nodes, by default the local one.
+    /// Use the first node of --nodes, by default the local one.
     #[arg(long)]
     local: bool,
 }
@@ -35,7 +36,7 @@ pub(super) struct DrainArgs {
     target: Target,
     /// Time for the node to restart. Afterwards another node can be drained.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
-    lasts: Duration,
+    expires_after: Duration,
     /// Stop waiting if the whole cluster is being stopped.
     ///
     /// Succeeds without draining when every other node is down or is also waiting to be drained. Meant for hooks that run before a
@@ -52,13 +53,13 @@ pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure
     let within = deadline.saturating_duration_since(Instant::now()).max(FIRST_CONNECT_TIMEOUT);
     tokio::select! {
         biased;
-        drained = cluster.drain(node, within, args.lasts) => {
+        drained = cluster.drain(node, within, args.expires_after) => {
             let drained = drained?;
             let document = json!({ "node": drained.node, "drained": true, "handed_over": drained.handed_over });
-            output.result(format!("node {} is drained: it may be stopped", drained.node), &document)
+            output.result(format!("drained node {}; you can stop it now", drained.node), &document)
         }
         () = wait_until_all_stop(&cluster, node), if args.unless_all_stop => {
-            let text = format!("all other nodes are down or stopping: node {node} may be stopped without draining");
+            let text = format!("all other nodes are down or stopping; you can stop node {node} without draining it");
             output.result(text, &json!({ "node": node, "drained": false, "handed_over": 0 }))
         }
     }
@@ -67,7 +68,7 @@ pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure
 pub(super) async fn undrain(target: &Target, client: ClientArgs, output: Output) -> Result<(), Failure> {
     let (cluster, node) = connect_to(target, client).await?;
     cluster.undrain(node).await?;
-    output.result(format!("node {node} may serve again"), &json!({ "node": node }))
+    output.result(format!("node {node} is no longer drained"), &json!({ "node": node }))
 }
 
 /// Returns a client and the target's id. With `--local` only that node is called, because the others may be unable to reach it.
@@ -90,13 +91,13 @@ async fn wait_until_reachable(client: &mut ClientArgs) -> Result<(), Failure> {
     let (timeout, started) = (client.timeout, Instant::now());
     let mut attempt = FIRST_CONNECT_TIMEOUT;
     let result = loop {
-        let left = timeout.saturating_sub(started.elapsed());
-        client.timeout = attempt.min(left);
+        let remaining = timeout.saturating_sub(started.elapsed());
+        client.timeout = attempt.min(remaining);
         match connect(client).await {
             Err(Failure::TimedOut { last, .. }) if is_certificate_error(&last) => {
                 break Err(Failure::Certificate(last));
             }
-            Err(Failure::TimedOut { .. }) if attempt < left => attempt *= 2,
+            Err(Failure::TimedOut { .. }) if attempt < remaining => attempt *= 2,
             Err(Failure::TimedOut { nodes, last, .. }) => {
                 break Err(Failure::TimedOut { after: timeout, nodes, last });
             }
@@ -116,15 +117,16 @@ async fn wait_until_all_stop(cluster: &Client, node: u64) {
     let mut agreeing = 0;
     while agreeing < CHECKS_TO_AGREE {
         sleep(CHECK_INTERVAL).await;
-        let all_stop = cluster.status().await.is_ok_and(|status| others_stop(&status.nodes, node));
+        let all_stop =
+            cluster.status().await.is_ok_and(|status| all_others_are_stopping(&status.nodes, node));
         agreeing = if all_stop { agreeing + 1 } else { 0 };
     }
 }
 
 /// Whether every node except `node` is down or waiting to be drained.
-fn others_stop(nodes: &[v1::Node], node: u64) -> bool {
+fn all_others_are_stopping(nodes: &[v1::Node], node: u64) -> bool {
     let mut others = nodes.iter().filter(|other| other.id != node);
-    others.all(|other| !other.reachable || other.unready.starts_with(WAITING_TO_DRAIN))
+    others.all(|other| !other.reachable || other.not_ready_reason.starts_with(WAITING_TO_DRAIN))
 }
 
 #[cfg(test)]
@@ -132,14 +134,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_node_that_stays_keeps_the_drain_waiting() {
+    fn running_node_keeps_the_drain_waiting() {
         let node = |id, reachable, unready: &str| v1::Node {
             id,
             reachable,
-            unready: unready.to_owned(),
+            not_ready_reason: unready.to_owned(),
             ..v1::Node::default()
         };
-        let with_third = |third| others_stop(&[node(1, true, ""), node(2, false, ""), third], 1);
+        let with_third = |third| all_others_are_stopping(&[node(1, true, ""), node(2, false, ""), third], 1);
         assert!(with_third(node(3, false, "")));
         assert!(with_third(node(3, true, WAITING_TO_DRAIN)));
         assert!(!with_third(node(3, true, "")));

@@ -1,4 +1,5 @@
-//! `quorate cluster recover`
+//! `quorate cluster recover`: rebuilds a cluster that has lost its majority from the data directory of one stopped
+//! node.
 
 use crate::commands::time;
 use crate::failure::Failure;
@@ -9,11 +10,12 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 
 const DETAILS: &str = "\
-For a cluster that lost the disks of most of its nodes, or whose copies are all damaged. Run it on the machine of the node that has the
-newest data, while that node is stopped. The node then decides alone, and other nodes join it with empty data directories.
+Use this command if the disks of most nodes are lost, or if all replicas are damaged. Stop the node that has the
+newest data, and run the command on its machine. That node becomes the only voter, and the other nodes join it with
+empty data directories.
 
-Messages that were confirmed by the lost nodes and did not reach this disk are lost. Acks that did not reach it are forgotten, and those
-messages are delivered again. If a majority of the disks still exists, start those nodes instead: then nothing is lost.
+Confirmed messages that did not reach this disk are lost. Messages whose acks did not reach this disk are delivered
+again. If a majority of the disks still exists, start those nodes instead, which loses no data.
 
 Without --yes the command shows what it would do, and changes nothing.";
 
@@ -46,7 +48,7 @@ pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
     let (node, groups) = (recovery.node(), recovery.groups().len());
     let cluster = recovery.run().await?;
     let text = format!(
-        "node {node} decides alone in {groups} groups. The cluster is now {cluster}.\n\
+        "node {node} is now the only voter in {groups} groups. The new cluster id is {cluster}.\n\
          Start node {node}. Then start the other nodes with empty data directories, and watch `quorate cluster status`."
     );
     output.result(text, &json!({ "node": node.get(), "groups": groups, "cluster_id": cluster.to_string() }))
@@ -58,24 +60,24 @@ fn plan(recovery: &Recovery) -> String {
             group.id.to_string(),
             if group.id.get() == 0 { "(system)" } else { &group.namespace }.to_owned(),
             group.last_index.to_string(),
-            group.written.map_or_else(String::new, |at| time::seconds(at.get())),
+            group.written.map_or_else(String::new, |at| time::format_seconds(at.get())),
         ]
     });
     let groups = table(&["GROUP", "NAMESPACE", "LAST ENTRY", "WRITTEN"], rows.collect());
     let (node, cluster) = (recovery.node(), recovery.cluster().map(|id| id.to_string()).unwrap_or_default());
     let mut text = format!(
         "node {node} of cluster {cluster} has these groups:\n\n{groups}\n\n\
-         With --yes, node {node} becomes the only one that decides in them, and the cluster gets a new id.\n\
-         - What was confirmed later than the times above is lost, if it did not reach this disk.\n\
+         With --yes, node {node} becomes the only voter in these groups, and the cluster gets a new id.\n\
+         - Messages confirmed after the times above are lost if they did not reach this disk.\n\
          - Messages whose ack did not reach this disk are delivered again.\n\
-         - The other nodes must start with empty data directories. What only their disks have is not part of the cluster any more."
+         - The other nodes must start with empty data directories. Data that exists only on their disks is lost."
     );
     for RecoverableGroup { id, namespace, damaged_entries, cut_entries, .. } in
         recovery.groups().iter().cloned()
     {
         if id.get() != 0 && namespace.is_empty() {
             text += &format!(
-                "\n- Group {id} belongs to no namespace that this disk knows. It is deleted with all its messages."
+                "\n- Group {id} belongs to no namespace known to this node. It is deleted with all its messages."
             );
         }
         if damaged_entries > 0 {
@@ -86,12 +88,14 @@ fn plan(recovery: &Recovery) -> String {
         }
         if cut_entries > 0 {
             text += &format!(
-                "\n- Group {id}: the last {cut_entries} log entries are given up, because the first of them is destroyed."
+                "\n- Group {id}: the last {cut_entries} log entries are discarded, because the first of them is destroyed."
             );
         }
     }
     for (group, namespace) in recovery.missing() {
-        text += &format!("\n- Group {group} of namespace {namespace} has no replica here and stays lost.");
+        text += &format!(
+            "\n- Group {group} of namespace {namespace} has no replica on this node and cannot be recovered."
+        );
     }
     text
 }

@@ -1,4 +1,4 @@
-//! `quorate cluster status`
+//! `quorate cluster status`: formats the nodes, replicas and problems of a cluster, and derives the exit status.
 
 use crate::failure::Failure;
 use crate::output::table;
@@ -41,23 +41,24 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
     });
     let header = ["GROUP", "NAMESPACE", "NODE", "ROLE", "TERM", "APPLIED", "LAG", "STATE HASH"];
     format!(
-        "cluster {id}, as node {} sees it\n\n{nodes}\n\n{}\n\n{}",
+        "cluster {id}, as seen by node {}\n\n{nodes}\n\n{}\n\n{}",
         status.node,
         table(&header, replicas.collect()),
-        words(status)
+        problems_text(status)
     )
 }
 
-/// What is wrong, and what to do.
-fn words(status: &v1::StatusResponse) -> String {
+/// Formats each problem with its advice.
+fn problems_text(status: &v1::StatusResponse) -> String {
     if status.problems.is_empty() {
-        return "nothing is wrong".to_owned();
+        return "no problems found".to_owned();
     }
-    let said = |p: &v1::Problem| format!("{}: {}\n  → {}", severity(p.severity()), p.text, p.advice);
-    status.problems.iter().map(said).collect::<Vec<_>>().join("\n")
+    let format_problem =
+        |p: &v1::Problem| format!("{}: {}\n  → {}", severity(p.severity()), p.text, p.advice);
+    status.problems.iter().map(format_problem).collect::<Vec<_>>().join("\n")
 }
 
-/// What its process uses, of what it may.
+/// Formats a node's memory use and its limit.
 fn memory(node: &v1::Node) -> String {
     let mark = if node.memory_high { " HIGH" } else { "" };
     match (node.memory_used_bytes / 1_000_000, node.memory_limit_bytes / 1_000_000) {
@@ -73,8 +74,10 @@ fn state(node: &v1::Node) -> &'static str {
         v1::Node { reachable: false, .. } => "UNREACHABLE",
         v1::Node { draining: true, .. } => "draining",
         v1::Node { leaving: true, .. } => "leaving",
-        v1::Node { unready, .. } if unready == quorate_node::WAITING_TO_DRAIN => "waiting to drain",
-        v1::Node { unready, .. } if !unready.is_empty() => "not ready",
+        v1::Node { not_ready_reason, .. } if not_ready_reason == quorate_node::WAITING_TO_DRAIN => {
+            "waiting to drain"
+        }
+        v1::Node { not_ready_reason, .. } if !not_ready_reason.is_empty() => "not ready",
         _ => "up",
     }
 }
@@ -87,17 +90,17 @@ fn severity(severity: v1::Severity) -> &'static str {
     }
 }
 
-/// The worst of it, as an exit status.
-pub(super) fn verdict(status: &v1::StatusResponse) -> Result<(), Failure> {
+/// Fails if the cluster has a warning or a critical problem. The most severe problem determines the exit status.
+pub(super) fn check_problems(status: &v1::StatusResponse) -> Result<(), Failure> {
     let count = |of: v1::Severity| status.problems.iter().filter(|p| p.severity() == of).count();
     match (count(v1::Severity::Critical), count(v1::Severity::Warning)) {
         (0, 0) => Ok(()),
         (0, warnings) => Err(Failure::ClusterDegraded(format!(
-            "the cluster works, with less in reserve than it should: {warnings} warnings"
+            "the cluster works, but has {warnings} warning(s); see the advice above"
         ))),
-        (critical, _) => {
-            Err(Failure::ClusterBroken(format!("not all of the cluster works: {critical} critical problems")))
-        }
+        (critical, _) => Err(Failure::ClusterBroken(format!(
+            "the cluster has {critical} critical problem(s); see the advice above"
+        ))),
     }
 }
 
@@ -133,8 +136,8 @@ pub(super) fn document(status: &v1::StatusResponse) -> Value {
                 "zone": n.zone,
                 "leaving": n.leaving,
                 "draining": n.draining,
-                "unready": n.unready,
-                "silent_ms": n.silent_ms,
+                "unready": n.not_ready_reason,
+                "silent_ms": n.since_last_contact_ms,
                 "data_lost": n.data_lost,
             })
         })
@@ -175,7 +178,7 @@ fn group_document(group: &v1::Group) -> Value {
         "term": group.term,
         "commit_index": group.commit_index,
         "machine_version": group.machine_version,
-        "wanted": group.wanted,
+        "target_voters": group.target_voters,
         "moving": group.moving,
         "time_ahead_ms": group.time_ahead_ms,
         "replicas": replicas,
@@ -204,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_is_used_up_is_seen() {
+    fn high_memory_use_is_flagged() {
         let node = v1::Node {
             reachable: true,
             memory_used_bytes: 900_000_000,
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_and_is_the_exit_status() {
+    fn problems_are_printed_and_set_the_exit_status() {
         let with = |severity: v1::Severity| v1::StatusResponse {
             problems: vec![v1::Problem {
                 severity: severity.into(),
@@ -230,13 +233,14 @@ mod tests {
             }],
             ..Default::default()
         };
-        let code = |status: &v1::StatusResponse| verdict(status).err().map(|f| (f.code(), f.exit() as u8));
+        let code =
+            |status: &v1::StatusResponse| check_problems(status).err().map(|f| (f.code(), f.exit() as u8));
         assert_eq!(code(&with(v1::Severity::Critical)), Some(("CLUSTER_BROKEN", 1)));
         assert_eq!(code(&with(v1::Severity::Warning)), Some(("CLUSTER_DEGRADED", 3)));
         assert_eq!(code(&with(v1::Severity::Notice)), None);
         let status = with(v1::Severity::Warning);
         assert!(text(&status).contains("warning: node 2 does not answer\n  → start it"));
         assert_eq!(document(&status)["problems"][0]["code"], "NODE_DOWN");
-        assert!(text(&v1::StatusResponse::default()).contains("nothing is wrong"));
+        assert!(text(&v1::StatusResponse::default()).contains("no problems found"));
     }
 }

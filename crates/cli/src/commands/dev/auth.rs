@@ -50,7 +50,7 @@ impl AuthFiles {
         create().map_err(|source| Failure::Directory { path: dir.to_owned(), source })
     }
 
-    /// The options for `quorate serve`.
+    /// Returns the options that make `quorate serve` use these files.
     pub(super) fn node_arguments(&self) -> Vec<String> {
         let file = |option, name| format!("--{option}={}", self.certificates.path().join(name).display());
         vec![

@@ -1,4 +1,4 @@
-//! What may be unsettled in a subscription, as it is typed and shown.
+//! Parses and formats a subscription's backlog limit: the maximum number and size of its unsettled messages.
 
 use clap::ValueEnum;
 use quorate_client::v1;
@@ -16,7 +16,7 @@ pub(super) enum WhenFull {
 }
 
 impl WhenFull {
-    pub(super) fn message(self) -> v1::WhenFull {
+    pub(super) fn to_proto(self) -> v1::WhenFull {
         match self {
             Self::RejectPublish => v1::WhenFull::RejectPublish,
             Self::DropOldest => v1::WhenFull::DropOldest,
@@ -38,18 +38,18 @@ const UNITS: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
 ];
 
-/// Reads a number of bytes, at least one: `500`, `10kB`, `1GiB`.
-pub(in crate::commands) fn size(text: &str) -> Result<u64, String> {
+/// Parses a positive size in bytes, such as `500`, `10kB` or `1GiB`.
+pub(in crate::commands) fn parse_size(text: &str) -> Result<u64, String> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
     let found = UNITS.iter().find(|(name, _)| unit.trim().eq_ignore_ascii_case(name));
     let bytes = found.and_then(|(_, factor)| number.parse::<u64>().ok()?.checked_mul(*factor));
     bytes.filter(|bytes| *bytes > 0).ok_or_else(|| {
-        "a number of bytes is 1 or more, with kB, MB, GB, TB, KiB, MiB, GiB or TiB if you like".to_owned()
+        "expected a whole number of at least 1, with an optional unit: kB, MB, GB, TB, KiB, MiB, GiB or TiB".to_owned()
     })
 }
 
-fn name(limit: &v1::BacklogLimit) -> &'static str {
+fn policy_name(limit: &v1::BacklogLimit) -> &'static str {
     match limit.when_full() {
         v1::WhenFull::Unspecified | v1::WhenFull::RejectPublish => "reject-publish",
         v1::WhenFull::DropOldest => "drop-oldest",
@@ -57,18 +57,18 @@ fn name(limit: &v1::BacklogLimit) -> &'static str {
     }
 }
 
-/// In one line.
-pub(super) fn show(limit: Option<&v1::BacklogLimit>, bytes: Option<u64>) -> String {
+/// Formats the limit on one line. `bytes` is the current size of the backlog.
+pub(super) fn format_limit(limit: Option<&v1::BacklogLimit>, bytes: Option<u64>) -> String {
     let Some(limit) = limit else { return "no limit".to_owned() };
     let messages = limit.messages_max.map(|max| format!("{max} messages"));
     let of_bytes = limit.bytes_max.map(|max| format!("{} of {max} bytes", bytes.unwrap_or_default()));
     let parts: Vec<String> = messages.into_iter().chain(of_bytes).collect();
-    format!("{}, then {}", parts.join(" and "), name(limit))
+    format!("{}, then {}", parts.join(" and "), policy_name(limit))
 }
 
 pub(super) fn document(limit: Option<&v1::BacklogLimit>) -> Value {
     let Some(limit) = limit else { return Value::Null };
-    json!({ "messages_max": limit.messages_max, "bytes_max": limit.bytes_max, "when_full": name(limit) })
+    json!({ "messages_max": limit.messages_max, "bytes_max": limit.bytes_max, "when_full": policy_name(limit) })
 }
 
 #[cfg(test)]
@@ -76,19 +76,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_is_shown_as_it_is_typed() {
+    fn limit_is_parsed_and_formatted() {
         let limit = |(messages_max, bytes_max), when_full: WhenFull| v1::BacklogLimit {
             messages_max,
             bytes_max,
-            when_full: when_full.message().into(),
+            when_full: when_full.to_proto().into(),
         };
-        let both = limit((Some(10), Some(size("2kB").unwrap())), WhenFull::DropOldest);
-        assert_eq!(show(Some(&both), Some(7)), "10 messages and 7 of 2000 bytes, then drop-oldest");
+        let both = limit((Some(10), Some(parse_size("2kB").unwrap())), WhenFull::DropOldest);
+        assert_eq!(format_limit(Some(&both), Some(7)), "10 messages and 7 of 2000 bytes, then drop-oldest");
         let one = limit((Some(10), None), WhenFull::RejectPublish);
-        assert_eq!(show(Some(&one), None), "10 messages, then reject-publish");
-        assert_eq!(show(None, None), "no limit");
+        assert_eq!(format_limit(Some(&one), None), "10 messages, then reject-publish");
+        assert_eq!(format_limit(None, None), "no limit");
         assert_eq!(document(Some(&both))["when_full"], "drop-oldest");
-        let read = ["500", "10 kB", "1gib", "0", "1.5GB", "many", "99999999TB"].map(|text| size(text).ok());
+        let read =
+            ["500", "10 kB", "1gib", "0", "1.5GB", "many", "99999999TB"].map(|text| parse_size(text).ok());
         assert_eq!(read, [Some(500), Some(10_000), Some(1 << 30), None, None, None, None]);
     }
 }

@@ -1,13 +1,14 @@
-//! What a binding selects, as it is typed and shown.
+//! The arguments and output of bindings. A binding routes those messages of a topic to a subscription that match a
+//! subject filter and, optionally, headers.
 
-use crate::commands::publish::header;
+use crate::message_text::parse_header;
 use clap::{Args, ValueEnum};
 use quorate_client::{Headers, v1};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 
-/// Selects every message.
-pub(in crate::commands) const EVERYTHING: &str = "#";
+/// The filter that matches every subject.
+pub(in crate::commands) const MATCH_ALL: &str = "#";
 
 #[derive(Args, Debug)]
 pub(super) struct Binding {
@@ -16,19 +17,19 @@ pub(super) struct Binding {
     /// Name of the topic.
     pub(super) topic: String,
     /// Subject filter.
-    #[arg(default_value = EVERYTHING)]
+    #[arg(default_value = MATCH_ALL)]
     pub(super) filter: String,
     /// Also require this header; may be repeated up to 16 times.
     ///
     /// Header filters add latency, because the leader has to read each message.
-    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
     /// Whether all headers must match, or any of them.
     #[arg(long = "match", value_enum, default_value_t = Rule::All, requires = "headers")]
     rule: Rule,
 }
 
-/// How many of the wanted headers a message must have.
+/// Whether a message must have all or any of the binding's headers.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum Rule {
     /// All headers must match.
@@ -46,9 +47,9 @@ impl Binding {
         })
     }
 
-    /// What it selects, as it is typed.
+    /// Formats the subject filter and the required headers.
     pub(super) fn text(&self) -> String {
-        selected(&self.filter, self.rule, self.headers.iter().map(|(n, v)| format!("{n}={v}")))
+        format_selector(&self.filter, self.rule, self.headers.iter().map(|(n, v)| format!("{n}={v}")))
     }
 
     pub(super) fn document(&self) -> Value {
@@ -64,7 +65,7 @@ fn rule_name(rule: Rule) -> &'static str {
     }
 }
 
-fn selected(filter: &str, rule: Rule, headers: impl Iterator<Item = String>) -> String {
+fn format_selector(filter: &str, rule: Rule, headers: impl Iterator<Item = String>) -> String {
     let headers = headers.collect::<Vec<_>>().join(" ");
     let rule = rule_name(rule);
     if headers.is_empty() { filter.to_owned() } else { format!("{filter} with {rule} of {headers}") }
@@ -94,13 +95,13 @@ fn headers_of(binding: &v1::Binding) -> impl Iterator<Item = &v1::Header> {
     binding.headers.iter().flat_map(|wanted| &wanted.headers)
 }
 
-/// What a binding selects, as it is typed.
+/// Formats the subject filter and the required headers of an existing binding.
 pub(in crate::commands) fn binding_text(binding: &v1::Binding) -> String {
     let header = |h: &v1::Header| format!("{}={}", h.name, h.value.escape_ascii());
-    selected(&binding.filter, rule_of(binding), headers_of(binding).map(header))
+    format_selector(&binding.filter, rule_of(binding), headers_of(binding).map(header))
 }
 
-/// Bindings as an array.
+/// Returns the bindings as a JSON array.
 pub(in crate::commands) fn bindings_document(bindings: &[v1::Binding]) -> Value {
     let one = |b: &v1::Binding| {
         let headers = headers_of(b).map(|h| (h.name.as_str(), String::from_utf8_lossy(&h.value)));

@@ -1,4 +1,4 @@
-//! `quorate subscription seek`
+//! `quorate subscription seek`: moves a subscription to another position and waits until it has caught up.
 
 use crate::failure::Failure;
 use crate::output::Output;
@@ -21,10 +21,10 @@ pub(super) async fn run(
     timeout: Duration,
     output: Output,
 ) -> Result<(), Failure> {
-    let routed_before = ledger(&client.describe_subscription(name).await?).routed;
+    let routed_before = counters_of(&client.describe_subscription(name).await?).routed;
     let purged = client.seek_subscription(name, to).await?;
     let mut current = client.describe_subscription(name).await?;
-    let goal = Goal { routed_before, ends: current.catching_up.clone() };
+    let goal = Goal { routed_before, ends: current.backfills.clone() };
     let spinner = output.spinner("seeking");
     let (mut least_remaining, mut progressed) = (u64::MAX, Instant::now());
     while let remaining @ 1.. = goal.remaining(&current) {
@@ -36,13 +36,13 @@ pub(super) async fn run(
                 "the seek is committed and continues, with {remaining} messages to go; \
                  watch it with `quorate subscription describe {name}`"
             );
-            return Err(Failure::StillGoing { after: timeout, waited_for });
+            return Err(Failure::WaitTimedOut { after: timeout, waited_for });
         }
         sleep(POLL_INTERVAL).await;
         current = client.describe_subscription(name).await?;
     }
     spinner.finish_and_clear();
-    let unsettled = unsettled(&ledger(&current));
+    let unsettled = unsettled(&counters_of(&current));
     let text =
         format!("moved subscription {name}: removed {purged} unsettled messages, and it now has {unsettled}");
     output.result(text, &json!({ "subscription": name, "purged": purged, "unsettled": unsettled }))
@@ -53,15 +53,16 @@ struct Goal {
     /// The number of messages that were routed before the seek. The seek removes the unsettled ones.
     routed_before: u64,
     /// The ends of the topics right after the seek. Later publishes must not prolong the wait.
-    ends: Vec<v1::CatchUp>,
+    ends: Vec<v1::Backfill>,
 }
 
 impl Goal {
     /// The number of messages that still have to be removed or routed.
     fn remaining(&self, current: &v1::DescribeSubscriptionResponse) -> u64 {
-        let ledger = ledger(current);
-        let to_remove = self.routed_before.saturating_sub(ledger.routed.saturating_sub(unsettled(&ledger)));
-        let to_route = current.catching_up.iter().filter_map(|cursor| {
+        let counters = counters_of(current);
+        let to_remove =
+            self.routed_before.saturating_sub(counters.routed.saturating_sub(unsettled(&counters)));
+        let to_route = current.backfills.iter().filter_map(|cursor| {
             let end =
                 self.ends.iter().find(|end| (&end.topic, end.shard) == (&cursor.topic, cursor.shard))?;
             Some(end.next_offset.saturating_sub(cursor.offset))
@@ -70,10 +71,10 @@ impl Goal {
     }
 }
 
-fn ledger(described: &v1::DescribeSubscriptionResponse) -> v1::Ledger {
-    described.subscription.as_ref().and_then(|subscription| subscription.ledger).unwrap_or_default()
+fn counters_of(described: &v1::DescribeSubscriptionResponse) -> v1::SubscriptionCounters {
+    described.subscription.as_ref().and_then(|subscription| subscription.counters).unwrap_or_default()
 }
 
-fn unsettled(ledger: &v1::Ledger) -> u64 {
-    ledger.ready + ledger.leased + ledger.delayed
+fn unsettled(counters: &v1::SubscriptionCounters) -> u64 {
+    counters.ready + counters.leased + counters.delayed
 }

@@ -40,13 +40,13 @@ pub(super) struct Settings {
     #[arg(long, value_name = "N")]
     dead_letter_messages_max: Option<u64>,
     /// Maximum size of all dead letters [initially: 1GiB].
-    #[arg(long, value_name = "SIZE", value_parser = backlog::size)]
+    #[arg(long, value_name = "SIZE", value_parser = backlog::parse_size)]
     dead_letter_bytes_max: Option<u64>,
     /// Maximum number of unsettled messages [initially: none].
     #[arg(long, value_name = "N", value_parser = or_none(str::parse::<NonZeroU64>))]
     backlog_messages_max: Option<OrNone<NonZeroU64>>,
     /// Maximum size of all unsettled messages, such as 500MB [initially: none].
-    #[arg(long, value_name = "SIZE", value_parser = or_none(backlog::size))]
+    #[arg(long, value_name = "SIZE", value_parser = or_none(backlog::parse_size))]
     backlog_bytes_max: Option<OrNone<u64>>,
     /// Action when the backlog reaches its limit [initially: reject-publish].
     #[arg(long, value_enum)]
@@ -87,7 +87,7 @@ impl From<Settings> for SubscriptionSettings {
             settings.backlog_bytes_max(value);
         }
         if let Some(value) = given.when_full {
-            settings.when_full(value.message());
+            settings.when_full(value.to_proto());
         }
         settings
     }

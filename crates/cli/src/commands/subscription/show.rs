@@ -1,4 +1,4 @@
-//! Subscriptions as they are shown.
+//! `quorate subscription list` and `describe`: format subscriptions as text and JSON.
 
 use super::backlog;
 use super::binding::{binding_text, bindings_document};
@@ -18,14 +18,14 @@ pub(super) async fn list(client: &Client, output: Output) -> Result<(), Failure>
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let described = client.describe_subscription(name).await?;
     let subscription = described.subscription.clone().unwrap_or_default();
-    let ledger = subscription.ledger.unwrap_or_default();
+    let ledger = subscription.counters.unwrap_or_default();
     let config = subscription.config.clone().unwrap_or_default();
-    let since = subscription.oldest_stored_ms.map(|ms| format!(", stored at {}", time::millis(ms)));
+    let since = subscription.oldest_stored_ms.map(|ms| format!(", stored at {}", time::format_millis(ms)));
     let oldest = match (subscription.oldest_unsettled, &since) {
         (Some(position), _) => format!("from position {position}{}", since.unwrap_or_default()),
-        // Of several shards: positions are counted on each.
-        (None, Some(since)) => format!("something{since}"),
-        (None, None) => "nothing".to_owned(),
+        // With several shards there is no single position, because each shard counts its own.
+        (None, Some(since)) => format!("some messages{since}"),
+        (None, None) => "none".to_owned(),
     };
     let mut text = format!(
         "subscription   {}\nkind           {}\nconsumers      {}\nlease timeout  {}\nunsettled      {oldest}\ngroup          {}",
@@ -38,22 +38,24 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     text += &format!(
         "\nmax attempts   {}\nbackoff        {}\ndead letters   {}",
         config.max_attempts.map_or("unlimited".to_owned(), |n| n.to_string()),
-        backoff::show(config.backoff.as_ref()),
+        backoff::format_backoff(config.backoff.as_ref()),
         dead_letters_text(&config, &subscription.dead_letters.unwrap_or_default()),
     );
     text +=
         if config.dead_letter_expired { "\nexpired        dead letters" } else { "\nexpired        dropped" };
-    text +=
-        &format!("\nbacklog        {}", backlog::show(config.backlog.as_ref(), subscription.backlog_bytes));
+    text += &format!(
+        "\nbacklog        {}",
+        backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes)
+    );
     text += if config.priorities { "\npriorities     yes" } else { "\npriorities     no" };
-    for (label, count) in counters(&ledger) {
+    for (label, count) in named_counters(&ledger) {
         text += &format!("\n{label:<15}{count}");
     }
     for binding in &described.bindings {
         text += &format!("\nbinding        {} {}", binding.topic, binding_text(binding));
     }
     let on = on_shard(&subscription);
-    text += &places(&described, &subscription, &on);
+    text += &positions_text(&described, &subscription, &on);
     for consumer in &described.consumers {
         let active = if consumer.active { ", active" } else { "" };
         text += &format!(
@@ -67,67 +69,67 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         );
     }
     let mut document = document(&subscription);
-    document["catching_up"] = described.catching_up.iter().map(catch_up_document).collect();
+    document["catching_up"] = described.backfills.iter().map(catch_up_document).collect();
     document["marks"] = described.marks.iter().map(mark_document).collect();
     document["attached"] = described.consumers.iter().map(consumer_document).collect();
     document["bindings"] = bindings_document(&described.bindings);
     output.result(text, &document)
 }
 
-/// Where messages go that fail, and until when they are kept.
-fn dead_letters_text(config: &v1::SubscriptionConfig, letters: &v1::DeadLetters) -> String {
+/// Describes where dead letters are stored and how long they are retained.
+fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLetterStats) -> String {
     let limits = config.dead_letters.unwrap_or_default();
     let age = humantime::format_duration(Duration::from_millis(limits.age_ms()));
     let (messages_max, bytes_max) = (limits.messages_max(), limits.bytes_max());
     let here = match messages_max {
         0 => "dropped".to_owned(),
-        _ => format!("kept for {age}, at most {messages_max} messages and {bytes_max} bytes"),
+        _ => format!("retained for {age}, at most {messages_max} messages and {bytes_max} bytes"),
     };
     let mut text = match config.dead_letter_topic.as_str() {
         "" => here,
-        topic => format!("to topic {topic}; what that does not store is {here}"),
+        topic => format!("sent to topic {topic}; if it does not store them, they are {here}"),
     };
-    if let Some(ends) = letters.first_ends_ms {
-        text += &format!("; the first is dropped at {}", time::millis(ends));
+    if let Some(ends) = dead_letters.oldest_expires_at_ms {
+        text += &format!("; the oldest expires at {}", time::format_millis(ends));
     }
-    if letters.full {
-        text += "; FULL: messages that fail return to the queue";
+    if dead_letters.full {
+        text += "; FULL: failed messages are requeued";
     }
     text
 }
 
-/// How a line says on which of several shards something is.
+/// Returns a function that formats " on shard N", or an empty string if the subscription has a single shard.
 fn on_shard(subscription: &v1::Subscription) -> impl Fn(u32) -> String + use<> {
     let several = !subscription.shards.is_empty();
     move |shard| if several { format!(" on shard {shard}") } else { String::new() }
 }
 
-/// Where it is on each shard, and where it was.
-fn places(
+/// Formats the counters of each shard, the progress of backfills, and the marks.
+fn positions_text(
     described: &v1::DescribeSubscriptionResponse,
     subscription: &v1::Subscription,
     on: &impl Fn(u32) -> String,
 ) -> String {
     let mut text = String::new();
     for part in &subscription.shards {
-        let ledger = part.ledger.unwrap_or_default();
-        let oldest = part.oldest_unsettled.map_or("nothing".to_owned(), |at| format!("from position {at}"));
+        let counters = part.counters.unwrap_or_default();
+        let oldest = part.oldest_unsettled.map_or("none".to_owned(), |at| format!("from position {at}"));
         text += &format!(
             "\nshard {:<9}routed {}, ready {}, leased {}, acked {}; unsettled {oldest}; group {}",
-            part.shard, ledger.routed, ledger.ready, ledger.leased, ledger.acked, part.group
+            part.shard, counters.routed, counters.ready, counters.leased, counters.acked, part.group
         );
     }
-    for at in &described.catching_up {
+    for at in &described.backfills {
         let (topic, on) = (&at.topic, on(at.shard));
         text += &format!("\ncatching up    {topic}{on} from {} to {}", at.offset, at.next_offset);
     }
     for mark in &described.marks {
-        let places = mark
+        let offsets = mark
             .topics
             .iter()
             .map(|t| format!("{}{} {}", t.topic, on(t.shard), t.offset))
             .collect::<Vec<_>>();
-        text += &format!("\nmark           {}: {}", mark.name, places.join(", "));
+        text += &format!("\nmark           {}: {}", mark.name, offsets.join(", "));
     }
     text
 }
@@ -141,7 +143,7 @@ fn kind_name(subscription: &v1::Subscription) -> &'static str {
     }
 }
 
-fn catch_up_document(at: &v1::CatchUp) -> Value {
+fn catch_up_document(at: &v1::Backfill) -> Value {
     json!({ "topic": at.topic, "shard": at.shard, "offset": at.offset, "next_offset": at.next_offset })
 }
 
@@ -162,32 +164,32 @@ fn consumer_document(consumer: &v1::AttachedConsumer) -> Value {
     })
 }
 
-/// Where messages went, in the order of their life.
-fn counters(ledger: &v1::Ledger) -> [(&'static str, u64); 11] {
+/// Returns the name and value of each counter, in the order of a message's life cycle.
+fn named_counters(counters: &v1::SubscriptionCounters) -> [(&'static str, u64); 11] {
     [
-        ("routed", ledger.routed),
-        ("ready", ledger.ready),
-        ("leased", ledger.leased),
-        ("delayed", ledger.delayed),
-        ("dead", ledger.dead),
-        ("acked", ledger.acked),
-        ("expired", ledger.expired),
-        ("dead_lettered", ledger.dead_lettered),
-        ("dropped", ledger.dropped),
-        ("purged", ledger.purged),
-        ("redelivered", ledger.redelivered),
+        ("routed", counters.routed),
+        ("ready", counters.ready),
+        ("leased", counters.leased),
+        ("delayed", counters.delayed),
+        ("dead", counters.dead),
+        ("acked", counters.acked),
+        ("expired", counters.expired),
+        ("dead_lettered", counters.dead_lettered),
+        ("dropped", counters.dropped),
+        ("purged", counters.purged),
+        ("redelivered", counters.redelivered),
     ]
 }
 
 fn row(subscription: &v1::Subscription) -> Vec<String> {
-    let ledger = subscription.ledger.unwrap_or_default();
+    let counters = subscription.counters.unwrap_or_default();
     vec![
         subscription.name.clone(),
-        ledger.ready.to_string(),
-        ledger.leased.to_string(),
-        ledger.dead.to_string(),
-        ledger.acked.to_string(),
-        ledger.redelivered.to_string(),
+        counters.ready.to_string(),
+        counters.leased.to_string(),
+        counters.dead.to_string(),
+        counters.acked.to_string(),
+        counters.redelivered.to_string(),
         subscription.consumers.to_string(),
         subscription.group.to_string(),
     ]
@@ -201,7 +203,7 @@ fn document(subscription: &v1::Subscription) -> Value {
         "kind": kind_name(subscription),
         "lease_timeout_ms": config.lease_timeout_ms,
         "max_attempts": config.max_attempts,
-        "backoff": config.backoff.as_ref().map(|backoff| backoff::show(Some(backoff))),
+        "backoff": config.backoff.as_ref().map(|backoff| backoff::format_backoff(Some(backoff))),
         "dead_letter_expired": config.dead_letter_expired,
         "backlog": backlog::document(config.backlog.as_ref()),
         "backlog_bytes": subscription.backlog_bytes,
@@ -212,7 +214,7 @@ fn document(subscription: &v1::Subscription) -> Value {
         "oldest_stored_ms": subscription.oldest_stored_ms,
         "group": subscription.group,
     });
-    for (name, count) in counters(&subscription.ledger.unwrap_or_default()) {
+    for (name, count) in named_counters(&subscription.counters.unwrap_or_default()) {
         document[name] = count.into();
     }
     document["shards"] = subscription.shards.iter().map(shard_document).collect();
@@ -220,14 +222,14 @@ fn document(subscription: &v1::Subscription) -> Value {
 }
 
 fn dead_letters_document(subscription: &v1::Subscription, limits: v1::DeadLetterLimits) -> Value {
-    let letters = subscription.dead_letters.unwrap_or_default();
+    let dead_letters = subscription.dead_letters.unwrap_or_default();
     json!({
         "age_ms": limits.age_ms,
         "messages_max": limits.messages_max,
         "bytes_max": limits.bytes_max,
-        "bytes": letters.bytes,
-        "first_ends_ms": letters.first_ends_ms,
-        "full": letters.full,
+        "bytes": dead_letters.bytes,
+        "first_ends_ms": dead_letters.oldest_expires_at_ms,
+        "full": dead_letters.full,
     })
 }
 
@@ -239,7 +241,7 @@ fn shard_document(part: &v1::SubscriptionShard) -> Value {
         "oldest_unsettled": part.oldest_unsettled,
         "oldest_stored_ms": part.oldest_stored_ms,
     });
-    for (name, count) in counters(&part.ledger.unwrap_or_default()) {
+    for (name, count) in named_counters(&part.counters.unwrap_or_default()) {
         document[name] = count.into();
     }
     document

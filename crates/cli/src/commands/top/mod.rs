@@ -1,4 +1,4 @@
-//! `quorate top`
+//! `quorate top`: samples the statistics of all nodes at an interval and shows the rates between samples.
 
 mod rates;
 mod screen;
@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::signals::Signals;
 use clap::Args;
-use quorate_client::v1::NodeFigures;
+use quorate_client::v1::NodeStats;
 use rates::Frame;
 use screen::Screen;
 use std::time::Duration;
@@ -38,26 +38,21 @@ pub(crate) struct TopArgs {
     client: ClientArgs,
 }
 
-/// Of each node, topic and subscription; the busiest of them are shown.
-const ASKED_FOR: u32 = 1_000;
+/// Maximum number of topics and subscriptions to request from each node. Only the busiest are shown.
+const ROWS_REQUESTED: u32 = 1_000;
 
 pub(crate) async fn run(args: TopArgs, output: Output) -> Result<(), Failure> {
-    let mut signals = Signals::catch()?;
+    // A signal is the normal way to end this command.
+    Signals::catch()?.cancel_on_signal(show_updates(&args, output)).await.unwrap_or(Ok(()))
+}
+
+async fn show_updates(args: &TopArgs, output: Output) -> Result<(), Failure> {
     let client = connect(&args.client).await?;
     let mut screen = Screen::new(output, args.once);
-    let mut before: Vec<NodeFigures> = client.figures(ASKED_FOR).await?;
+    let mut before: Vec<NodeStats> = client.stats(ROWS_REQUESTED).await?;
     loop {
-        tokio::select! {
-            biased;
-            // Leaving is how this ends.
-            _ = signals.next() => return Ok(()),
-            () = sleep(args.interval) => {}
-        }
-        let now = tokio::select! {
-            biased;
-            _ = signals.next() => return Ok(()),
-            now = client.figures(ASKED_FOR) => now?,
-        };
+        sleep(args.interval).await;
+        let now = client.stats(ROWS_REQUESTED).await?;
         screen.show(&Frame::between(&before, &now), args.rows)?;
         if args.once {
             return Ok(());

@@ -1,23 +1,23 @@
-//! Two looks at a cluster, and what happened between them.
+//! Computes rates from two samples of the cluster's statistics. All rates are per second.
 
-use quorate_client::v1::{self, NodeFigures, Role};
+use quorate_client::v1::{self, NodeStats, Role};
 use std::collections::BTreeMap;
 
-/// What is shown.
+/// The rows of one update of the display.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Frame {
     pub(super) nodes: Vec<NodeRow>,
     pub(super) groups: Vec<GroupRow>,
-    /// The busiest first.
+    /// Sorted by publish rate, highest first.
     pub(super) topics: Vec<TopicRow>,
-    /// The busiest first, then those with most unsettled.
+    /// Sorted by the rate of routed and acked messages, then by the number of unsettled messages; highest first.
     pub(super) subscriptions: Vec<SubscriptionRow>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct NodeRow {
-    pub(super) now: NodeFigures,
-    /// Of the groups that it leads.
+    pub(super) now: NodeStats,
+    /// Number of groups that the node leads.
     pub(super) leads: usize,
     pub(super) published: f64,
     pub(super) published_bytes: f64,
@@ -25,7 +25,7 @@ pub(super) struct NodeRow {
     pub(super) delivered: f64,
     pub(super) settled: f64,
     pub(super) fsyncs: f64,
-    /// Milliseconds of one.
+    /// Average duration of an fsync, in milliseconds.
     pub(super) fsync_ms: f64,
 }
 
@@ -33,11 +33,11 @@ pub(super) struct NodeRow {
 pub(super) struct GroupRow {
     pub(super) group: u64,
     pub(super) namespace: String,
-    /// 0: nobody says that it leads.
+    /// Id of the leader, or 0 if no node reports itself as the leader.
     pub(super) leader: u64,
     pub(super) term: u64,
     pub(super) entries: f64,
-    /// The replica that is furthest behind.
+    /// Number of committed entries that the slowest replica has not applied.
     pub(super) lag: u64,
     pub(super) unsettled: u64,
     pub(super) consumers: u64,
@@ -47,7 +47,7 @@ pub(super) struct GroupRow {
 pub(super) struct TopicRow {
     pub(super) group: u64,
     pub(super) namespace: String,
-    pub(super) now: v1::TopicFigures,
+    pub(super) now: v1::TopicStats,
     pub(super) published: f64,
 }
 
@@ -55,11 +55,11 @@ pub(super) struct TopicRow {
 pub(super) struct SubscriptionRow {
     pub(super) group: u64,
     pub(super) namespace: String,
-    pub(super) now: v1::SubscriptionFigures,
+    pub(super) now: v1::SubscriptionStats,
     pub(super) routed: f64,
     pub(super) acked: f64,
     pub(super) redelivered: f64,
-    /// Of the oldest unsettled message, in seconds.
+    /// Age of the oldest unsettled message, in seconds.
     pub(super) age: Option<u64>,
 }
 
@@ -69,45 +69,47 @@ impl SubscriptionRow {
     }
 }
 
-/// A count that went down is another one: its node began anew, or the thing was made again.
+/// Returns the rate of a counter, or 0 if the counter was reset because its node restarted or its object was recreated.
 fn rate(before: Option<u64>, now: u64, seconds: f64) -> f64 {
     let counted = before.and_then(|before| now.checked_sub(before)).unwrap_or(0);
     if seconds > 0.0 { counted as f64 / seconds } else { 0.0 }
 }
 
 impl Frame {
-    /// What happened from one look to the next.
-    pub(super) fn between(before: &[NodeFigures], now: &[NodeFigures]) -> Self {
-        let former: BTreeMap<u64, &NodeFigures> =
+    /// Computes the rates between two samples.
+    pub(super) fn between(before: &[NodeStats], now: &[NodeStats]) -> Self {
+        let previous: BTreeMap<u64, &NodeStats> =
             before.iter().filter(|node| node.reachable).map(|node| (node.node, node)).collect();
-        // Which node leads may have changed meanwhile; what a group counts has not.
-        let longest =
-            now.iter().map(|node| seconds(former.get(&node.node).copied(), node)).fold(0.0, f64::max);
+        // The leader may have changed between the samples, but a group's counters are the same on all of its replicas.
+        let interval_seconds = now
+            .iter()
+            .map(|node| elapsed_seconds(previous.get(&node.node).copied(), node))
+            .fold(0.0, f64::max);
         let mut frame = Self {
-            nodes: now.iter().map(|node| node_row(former.get(&node.node).copied(), node)).collect(),
-            groups: group_rows(before, now, longest),
+            nodes: now.iter().map(|node| node_row(previous.get(&node.node).copied(), node)).collect(),
+            groups: group_rows(before, now, interval_seconds),
             ..Self::default()
         };
-        let topics = former_topics(before);
-        let subscriptions = former_subscriptions(before);
-        for (node, group) in led(now) {
+        let topics = topics_by_key(before);
+        let subscriptions = subscriptions_by_key(before);
+        for (node, group) in leader_stats(now) {
             for topic in &group.topics {
                 let published = topics.get(&(group.group, topic.name.as_str())).copied();
                 frame.topics.push(TopicRow {
                     group: group.group,
                     namespace: group.namespace.clone(),
-                    published: rate(published, topic.published, longest),
+                    published: rate(published, topic.published, interval_seconds),
                     now: topic.clone(),
                 });
             }
             for now in &group.subscriptions {
-                let former = subscriptions.get(&(group.group, now.name.as_str())).copied();
+                let previous = subscriptions.get(&(group.group, now.name.as_str())).copied();
                 frame.subscriptions.push(SubscriptionRow {
                     group: group.group,
                     namespace: group.namespace.clone(),
-                    routed: rate(former.map(|f| f.routed), now.routed, longest),
-                    acked: rate(former.map(|f| f.acked), now.acked, longest),
-                    redelivered: rate(former.map(|f| f.redelivered), now.redelivered, longest),
+                    routed: rate(previous.map(|f| f.routed), now.routed, interval_seconds),
+                    acked: rate(previous.map(|f| f.acked), now.acked, interval_seconds),
+                    redelivered: rate(previous.map(|f| f.redelivered), now.redelivered, interval_seconds),
                     age: (now.oldest_stored_ms > 0)
                         .then(|| node.clock_ms.saturating_sub(now.oldest_stored_ms) / 1_000),
                     now: now.clone(),
@@ -123,15 +125,15 @@ impl Frame {
     }
 }
 
-/// How long it was between two looks at a node; 0 when it began anew meanwhile.
-fn seconds(before: Option<&NodeFigures>, now: &NodeFigures) -> f64 {
+/// Returns the seconds between two samples of a node, or 0 if the node restarted between them.
+fn elapsed_seconds(before: Option<&NodeStats>, now: &NodeStats) -> f64 {
     let ms = before.and_then(|before| now.uptime_ms.checked_sub(before.uptime_ms)).unwrap_or(0);
     ms as f64 / 1_000.0
 }
 
-fn node_row(before: Option<&NodeFigures>, now: &NodeFigures) -> NodeRow {
-    let seconds = seconds(before, now);
-    let of = |count: fn(&NodeFigures) -> u64| rate(before.map(count), count(now), seconds);
+fn node_row(before: Option<&NodeStats>, now: &NodeStats) -> NodeRow {
+    let seconds = elapsed_seconds(before, now);
+    let of = |count: fn(&NodeStats) -> u64| rate(before.map(count), count(now), seconds);
     let (fsyncs, fsync_us) = (of(|n| n.fsyncs), of(|n| n.fsync_us));
     NodeRow {
         leads: now.groups.iter().filter(|group| group.role() == Role::Leader).count(),
@@ -146,9 +148,9 @@ fn node_row(before: Option<&NodeFigures>, now: &NodeFigures) -> NodeRow {
     }
 }
 
-/// Each group as its leader has it: that of the newest term, if two say so.
-fn led(nodes: &[NodeFigures]) -> impl Iterator<Item = (&NodeFigures, &v1::GroupFigures)> {
-    let mut leaders: BTreeMap<u64, (&NodeFigures, &v1::GroupFigures)> = BTreeMap::new();
+/// Returns each group's statistics from its leader. If two nodes claim to lead, the one with the higher term wins.
+fn leader_stats(nodes: &[NodeStats]) -> impl Iterator<Item = (&NodeStats, &v1::GroupStats)> {
+    let mut leaders: BTreeMap<u64, (&NodeStats, &v1::GroupStats)> = BTreeMap::new();
     for node in nodes {
         for group in node.groups.iter().filter(|group| group.role() == Role::Leader) {
             let known = leaders.entry(group.group).or_insert((node, group));
@@ -160,9 +162,9 @@ fn led(nodes: &[NodeFigures]) -> impl Iterator<Item = (&NodeFigures, &v1::GroupF
     leaders.into_values()
 }
 
-/// `longest`: seconds between the two.
-fn group_rows(before: &[NodeFigures], now: &[NodeFigures], longest: f64) -> Vec<GroupRow> {
-    let committed = |nodes: &[NodeFigures]| {
+/// Returns a row for each group. `interval_seconds` is the time between the two samples.
+fn group_rows(before: &[NodeStats], now: &[NodeStats], interval_seconds: f64) -> Vec<GroupRow> {
+    let committed = |nodes: &[NodeStats]| {
         let mut newest: BTreeMap<u64, u64> = BTreeMap::new();
         for group in nodes.iter().flat_map(|node| &node.groups) {
             let known = newest.entry(group.group).or_default();
@@ -170,8 +172,9 @@ fn group_rows(before: &[NodeFigures], now: &[NodeFigures], longest: f64) -> Vec<
         }
         newest
     };
-    let (former, newest) = (committed(before), committed(now));
-    let leaders: BTreeMap<u64, _> = led(now).map(|(node, group)| (group.group, (node, group))).collect();
+    let (previous, newest) = (committed(before), committed(now));
+    let leaders: BTreeMap<u64, _> =
+        leader_stats(now).map(|(node, group)| (group.group, (node, group))).collect();
     let row = |(id, commit): (&u64, &u64)| {
         let replicas = || now.iter().flat_map(|node| &node.groups).filter(|group| group.group == *id);
         let leader = leaders.get(id);
@@ -181,7 +184,7 @@ fn group_rows(before: &[NodeFigures], now: &[NodeFigures], longest: f64) -> Vec<
             namespace: shown.namespace.clone(),
             leader: leader.map_or(0, |(node, _)| node.node),
             term: shown.term,
-            entries: rate(former.get(id).copied(), *commit, longest),
+            entries: rate(previous.get(id).copied(), *commit, interval_seconds),
             lag: replicas().map(|g| commit.saturating_sub(g.applied_index)).max().unwrap_or_default(),
             unsettled: shown.unsettled,
             consumers: shown.consumers,
@@ -190,13 +193,14 @@ fn group_rows(before: &[NodeFigures], now: &[NodeFigures], longest: f64) -> Vec<
     newest.iter().filter_map(row).collect()
 }
 
-fn former_topics(before: &[NodeFigures]) -> BTreeMap<(u64, &str), u64> {
-    let topics = led(before).flat_map(|(_, group)| group.topics.iter().map(|t| (group.group, t)));
+fn topics_by_key(before: &[NodeStats]) -> BTreeMap<(u64, &str), u64> {
+    let topics = leader_stats(before).flat_map(|(_, group)| group.topics.iter().map(|t| (group.group, t)));
     topics.map(|(group, topic)| ((group, topic.name.as_str()), topic.published)).collect()
 }
 
-fn former_subscriptions(before: &[NodeFigures]) -> BTreeMap<(u64, &str), &v1::SubscriptionFigures> {
-    let all = led(before).flat_map(|(_, group)| group.subscriptions.iter().map(|s| (group.group, s)));
+fn subscriptions_by_key(before: &[NodeStats]) -> BTreeMap<(u64, &str), &v1::SubscriptionStats> {
+    let all =
+        leader_stats(before).flat_map(|(_, group)| group.subscriptions.iter().map(|s| (group.group, s)));
     all.map(|(group, s)| ((group, s.name.as_str()), s)).collect()
 }
 
@@ -204,8 +208,8 @@ fn former_subscriptions(before: &[NodeFigures]) -> BTreeMap<(u64, &str), &v1::Su
 mod tests {
     use super::*;
 
-    fn node(node: u64, uptime_ms: u64, published: u64, groups: Vec<v1::GroupFigures>) -> NodeFigures {
-        NodeFigures {
+    fn node(node: u64, uptime_ms: u64, published: u64, groups: Vec<v1::GroupStats>) -> NodeStats {
+        NodeStats {
             node,
             reachable: true,
             uptime_ms,
@@ -214,17 +218,17 @@ mod tests {
             fsyncs: uptime_ms / 10,
             fsync_us: uptime_ms * 200,
             groups,
-            ..NodeFigures::default()
+            ..NodeStats::default()
         }
     }
 
-    fn group(role: Role, term: u64, commit: u64, topics: &[(&str, u64)]) -> v1::GroupFigures {
-        let topic = |(name, published): &(&str, u64)| v1::TopicFigures {
+    fn group(role: Role, term: u64, commit: u64, topics: &[(&str, u64)]) -> v1::GroupStats {
+        let topic = |(name, published): &(&str, u64)| v1::TopicStats {
             name: (*name).to_owned(),
             published: *published,
             ..Default::default()
         };
-        v1::GroupFigures {
+        v1::GroupStats {
             group: 1,
             role: role.into(),
             term,
@@ -236,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_what_was_counted_in_the_time_of_the_node() {
+    fn rates_are_computed_over_node_uptime() {
         let before = [node(1, 1_000, 100, vec![group(Role::Leader, 3, 10, &[("a", 5), ("b", 5)])])];
         let now = [node(1, 3_000, 300, vec![group(Role::Leader, 3, 30, &[("a", 5), ("b", 25), ("c", 9)])])];
         let frame = Frame::between(&before, &now);
@@ -247,11 +251,15 @@ mod tests {
         assert_eq!((frame.groups[0].entries, frame.groups[0].leader, frame.groups[0].lag), (10.0, 1, 0));
         let topics: Vec<(&str, f64)> =
             frame.topics.iter().map(|t| (t.now.name.as_str(), t.published)).collect();
-        assert_eq!(topics, [("b", 10.0), ("a", 0.0), ("c", 0.0)], "the busiest first, a new one from now on");
+        assert_eq!(
+            topics,
+            [("b", 10.0), ("a", 0.0), ("c", 0.0)],
+            "busiest first; a new topic has no rate yet"
+        );
     }
 
     #[test]
-    fn a_node_that_began_anew_or_does_not_answer_has_no_rates_and_the_newest_leader_counts() {
+    fn restarted_node_has_no_rates_and_newest_leader_wins() {
         let before = [
             node(1, 90_000, 500, vec![group(Role::Leader, 3, 50, &[("a", 50)])]),
             node(2, 90_000, 0, vec![group(Role::Follower, 3, 50, &[])]),
@@ -259,7 +267,7 @@ mod tests {
         let now = [
             node(1, 1_000, 7, vec![group(Role::Leader, 3, 50, &[("a", 50)])]),
             node(2, 91_000, 0, vec![group(Role::Leader, 4, 60, &[("a", 70)])]),
-            NodeFigures { node: 3, ..Default::default() },
+            NodeStats { node: 3, ..Default::default() },
         ];
         let frame = Frame::between(&before, &now);
         assert_eq!(frame.nodes.iter().map(|n| n.published).collect::<Vec<_>>(), [0.0, 0.0, 0.0]);

@@ -7,14 +7,16 @@ use crate::terminal;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 
-/// To the other screen of the terminal, without a cursor; to its upper left corner; what is below gone; and back.
+/// Switches to the terminal's alternate screen and hides the cursor.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
+/// Moves the cursor to the upper left corner.
 const HOME: &str = "\x1b[H";
 const CLEAR_LINE: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
+/// Shows the cursor and switches back to the normal screen.
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 
-/// Where looks are shown. Gives the terminal back when it is dropped.
+/// The display of `top`. Restores the terminal when it is dropped.
 pub(super) struct Screen {
     output: Output,
     live: bool,
@@ -76,7 +78,7 @@ fn text(frame: &Frame, rows: usize) -> String {
     let header = ["GROUP", "NAMESPACE", "LEADER", "TERM", "ENTRIES/S", "LAG", "UNSETTLED", "CONSUMERS"];
     let groups = table(&header, groups);
     let topics = frame.topics.iter().take(rows).map(topic).collect();
-    let topics = table(&["TOPIC", "NAMESPACE", "GROUP", "PUB/S", "PUBLISHED", "KEPT", "MB"], topics);
+    let topics = table(&["TOPIC", "NAMESPACE", "GROUP", "PUB/S", "PUBLISHED", "RETAINED", "MB"], topics);
     let subscriptions = frame.subscriptions.iter().take(rows).map(subscription).collect();
     let header = [
         "SUBSCRIPTION",
@@ -85,7 +87,7 @@ fn text(frame: &Frame, rows: usize) -> String {
         "CONSUMERS",
         "IN/S",
         "ACKED/S",
-        "AGAIN/S",
+        "REDELIV/S",
         "READY",
         "LEASED",
         "DELAYED",
@@ -95,8 +97,8 @@ fn text(frame: &Frame, rows: usize) -> String {
     format!("{nodes}\n\n{groups}\n\n{topics}\n\n{subscriptions}")
 }
 
-/// Few digits where there are many in front of the point.
-fn number(rate: f64) -> String {
+/// Formats a rate, with one decimal place if it is between 0 and 10.
+fn format_rate(rate: f64) -> String {
     if rate == 0.0 || rate >= 10.0 { format!("{rate:.0}") } else { format!("{rate:.1}") }
 }
 
@@ -104,7 +106,7 @@ fn megabytes(bytes: u64) -> String {
     format!("{:.0} MB", bytes as f64 / 1e6)
 }
 
-fn marked(text: String, mark: bool, word: &str) -> String {
+fn with_flag(text: String, mark: bool, word: &str) -> String {
     if mark { format!("{text} {word}") } else { text }
 }
 
@@ -113,22 +115,22 @@ fn node(row: &NodeRow) -> Vec<String> {
     if !now.reachable {
         return vec![now.node.to_string(), "UNREACHABLE".to_owned()];
     }
-    let full = 100 * now.unanswered_bytes / now.unanswered_bytes_max.max(1);
+    let full = 100 * now.pending_bytes / now.pending_bytes_max.max(1);
     vec![
         now.node.to_string(),
         row.leads.to_string(),
-        number(row.published),
-        number(row.published_bytes / 1e6),
-        number(row.refused),
-        number(row.delivered),
-        number(row.settled),
-        number(row.fsyncs),
+        format_rate(row.published),
+        format_rate(row.published_bytes / 1e6),
+        format_rate(row.refused),
+        format_rate(row.delivered),
+        format_rate(row.settled),
+        format_rate(row.fsyncs),
         format!("{:.2}", row.fsync_ms),
         now.client_connections.to_string(),
         now.consumers.to_string(),
         format!("{full} %"),
-        marked(megabytes(now.memory_used_bytes), now.memory_high, "HIGH"),
-        marked(megabytes(now.disk_free_bytes), now.disk_low, "LOW"),
+        with_flag(megabytes(now.memory_used_bytes), now.memory_high, "HIGH"),
+        with_flag(megabytes(now.disk_free_bytes), now.disk_low, "LOW"),
         megabytes(now.log_bytes),
     ]
 }
@@ -139,7 +141,7 @@ fn group(row: &GroupRow) -> Vec<String> {
         if row.group == 0 { "(system)".to_owned() } else { row.namespace.clone() },
         if row.leader == 0 { "NONE".to_owned() } else { row.leader.to_string() },
         row.term.to_string(),
-        number(row.entries),
+        format_rate(row.entries),
         row.lag.to_string(),
         row.unsettled.to_string(),
         row.consumers.to_string(),
@@ -151,7 +153,7 @@ fn topic(row: &TopicRow) -> Vec<String> {
         row.now.name.clone(),
         row.namespace.clone(),
         row.group.to_string(),
-        number(row.published),
+        format_rate(row.published),
         row.now.published.to_string(),
         row.now.messages.to_string(),
         format!("{:.1}", row.now.bytes as f64 / 1e6),
@@ -164,9 +166,9 @@ fn subscription(row: &SubscriptionRow) -> Vec<String> {
         row.namespace.clone(),
         row.group.to_string(),
         row.now.consumers.to_string(),
-        number(row.routed),
-        number(row.acked),
-        number(row.redelivered),
+        format_rate(row.routed),
+        format_rate(row.acked),
+        format_rate(row.redelivered),
         row.now.ready.to_string(),
         row.now.leased.to_string(),
         row.now.delayed.to_string(),
@@ -190,7 +192,7 @@ fn document(frame: &Frame, rows: usize) -> Value {
             "fsync_ms": row.fsync_ms,
             "client_connections": now.client_connections,
             "consumers": now.consumers,
-            "unanswered_bytes": now.unanswered_bytes,
+            "pending_bytes": now.pending_bytes,
             "memory_used_bytes": now.memory_used_bytes,
             "memory_high": now.memory_high,
             "disk_free_bytes": now.disk_free_bytes,

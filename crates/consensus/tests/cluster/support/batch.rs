@@ -1,5 +1,5 @@
-//! Entries for a shard: a session that publishes to one topic with one subscription that nobody settles, so that every
-//! block stays live.
+//! Builds and commits entries for the test shard. It has one topic and one subscription without consumers, so all
+//! published blocks stay live.
 
 use super::Cluster;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use quorate_machine::{
 use quorate_types::{Filter, LogId, Millis, SessionId, Subject, SubscriptionName, TopicName};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub fn topic() -> TopicName {
     TopicName::parse("orders").unwrap()
@@ -23,29 +23,29 @@ fn subscription() -> SubscriptionName {
 }
 
 fn batch(ops: Vec<Envelope>, block: Bytes) -> Batch {
-    Batch { stamp: Millis::new(1_000), ops, block }
+    Batch { timestamp: Millis::new(1_000), ops, block }
 }
 
 fn leader_op(op: Op) -> Envelope {
     Envelope { origin: Origin::Leader, op }
 }
 
-/// An entry that changes nothing but the machine's time.
+/// Returns an entry that only advances the state machine's time.
 pub fn tick() -> Bytes {
     entry::encode(&batch(vec![leader_op(Op::Tick)], Bytes::new()))
 }
 
-/// An entry without a block that contains `name`.
+/// Returns an entry whose bytes contain `name` but which has no block.
 pub fn marker(name: &str) -> Bytes {
     let op = Op::CreateTopic { topic: TopicName::parse(name).unwrap(), config: TopicConfig::default() };
     entry::encode(&batch(vec![leader_op(op)], Bytes::new()))
 }
 
-/// Hands an entry to `group` and waits for its replies.
+/// Proposes an entry to `group` and waits for its replies.
 pub async fn commit(group: &Group, bytes: Bytes, block: bool) -> Result<(LogId, Vec<Reply>), ProposeError> {
     let unknown = ProposeError::Unknown { group: group.id() };
     let proposal = group.propose(bytes, block).await?;
-    tokio::time::timeout(PATIENCE, proposal.outcome).await.unwrap_or(Err(unknown))
+    tokio::time::timeout(COMMIT_TIMEOUT, proposal.outcome).await.unwrap_or(Err(unknown))
 }
 
 /// A client's session with the shard.
@@ -55,7 +55,7 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Opens the session, and makes the topic and the subscription.
+    /// Opens the session, creates the topic and the subscription, and binds them.
     pub async fn open(cluster: &Cluster) -> Self {
         let open = leader_op(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(3_600) });
         let bytes = entry::encode(&batch(vec![open], Bytes::new()));
@@ -68,17 +68,17 @@ impl Publisher {
         })
         .await;
         let mut publisher = Self { session, sequence: 0 };
-        publisher.ask(cluster, Op::CreateTopic { topic: topic(), config: TopicConfig::default() }).await;
+        publisher.execute(cluster, Op::CreateTopic { topic: topic(), config: TopicConfig::default() }).await;
         let config = SubscriptionConfig::default();
         publisher
-            .ask(
+            .execute(
                 cluster,
                 Op::CreateSubscription { subscription: subscription(), config, create_topic: false },
             )
             .await;
         let filter = Filter::parse("#").unwrap();
         publisher
-            .ask(
+            .execute(
                 cluster,
                 Op::Bind {
                     topic: topic(),
@@ -97,14 +97,14 @@ impl Publisher {
         Envelope { origin: Origin::Session { session: self.session, sequence: self.sequence }, op }
     }
 
-    async fn ask(&mut self, cluster: &Cluster, op: Op) {
+    async fn execute(&mut self, cluster: &Cluster, op: Op) {
         let bytes = entry::encode(&batch(vec![self.envelope(op)], Bytes::new()));
         let (_, reply) = retry(cluster, bytes, false).await;
         assert_eq!(reply, Ok(Answer::Done));
     }
 
-    /// The entry of the next publish, of one message.
-    pub fn next(&mut self, body: &[u8]) -> Bytes {
+    /// Returns an entry that publishes one message with the next sequence number.
+    pub fn next_entry(&mut self, body: &[u8]) -> Bytes {
         let block = block::fragment(&[body]);
         let publish = Publish {
             topic: topic(),
@@ -122,9 +122,10 @@ impl Publisher {
         entry::encode(&batch(vec![envelope], block))
     }
 
-    /// Publishes one message under one sequence number until it is confirmed: its entry and offset.
+    /// Publishes one message, retrying with the same sequence number until it is confirmed. Returns its entry and
+    /// offset.
     pub async fn publish(&mut self, cluster: &Cluster, body: &[u8]) -> (LogId, u64) {
-        let bytes = self.next(body);
+        let bytes = self.next_entry(body);
         let (_, reply) = retry(cluster, bytes, true).await;
         match reply {
             Ok(Answer::Published { first_offset, log_id, .. }) => (log_id, first_offset),
@@ -133,7 +134,7 @@ impl Publisher {
     }
 }
 
-/// Proposes to whoever leads until a reply comes.
+/// Proposes an entry to the current leader, and retries until it is committed.
 async fn retry(cluster: &Cluster, bytes: Bytes, block: bool) -> (LogId, Reply) {
     super::until("the entry is committed", || async {
         let group = cluster.group(cluster.leader().await);
@@ -144,14 +145,14 @@ async fn retry(cluster: &Cluster, bytes: Bytes, block: bool) -> (LogId, Reply) {
     .await
 }
 
-/// The only message of an entry, as a node would deliver it.
+/// Reads the only message of an entry, in the same way as for a delivery.
 pub async fn body(group: &Group, index: u64) -> Option<Bytes> {
     let batch = group.entry(index).await.unwrap()?;
     let block = entry::block_of(&batch).expect("a block");
     Some(block::bodies(&block, 0, 0, 1).unwrap().remove(0))
 }
 
-/// Messages in the topic, as a replica knows it.
-pub fn stored(group: &Group) -> u64 {
+/// Returns the number of messages that this replica has applied to the topic.
+pub fn stored_count(group: &Group) -> u64 {
     group.read(|machine| machine.shard().and_then(|s| s.topic(&topic())).map_or(0, |view| view.next_offset))
 }

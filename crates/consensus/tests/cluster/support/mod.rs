@@ -1,6 +1,6 @@
-//! A cluster in one process: every node on a runtime of its own, over a network in memory and simulated disks.
+//! A test cluster in one process. Each node has its own runtime and simulated disks, and the network is in memory.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test helpers fail by panicking")]
 #![allow(
     dead_code,
     unused_imports,
@@ -19,69 +19,69 @@ use std::future::Future;
 use std::time::Duration;
 
 pub use batch::Publisher;
-pub use net::Hub;
+pub use net::MemoryNetwork;
 pub use node::TestNode;
 
 /// The shard that all tests use.
 pub const GROUP: GroupId = GroupId::new(1);
 pub const CLUSTER: ClusterId = ClusterId::new(0xC1);
 
-/// Long enough for any election on a busy machine; nothing waits for it when all is well.
+/// Timeout of [`until`]. Long enough for any election on a busy host; only a failing test waits this long.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 pub fn voter(node: u64, incarnation: u64) -> Voter {
     Voter { node: NodeId::new(node), incarnation: Incarnation::new(incarnation) }
 }
 
-/// Waits until `check` yields something.
+/// Polls `check` until it returns a value. Panics after [`DEADLINE`].
 pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut check: impl FnMut() -> F) -> T {
-    let mut pace = tokio::time::interval(Duration::from_millis(5));
+    let mut interval = tokio::time::interval(Duration::from_millis(5));
     let waiting = async {
         loop {
-            pace.tick().await;
+            interval.tick().await;
             if let Some(found) = check().await {
                 return found;
             }
         }
     };
-    tokio::time::timeout(DEADLINE, waiting).await.unwrap_or_else(|_| panic!("still waiting until {what}"))
+    tokio::time::timeout(DEADLINE, waiting).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"))
 }
 
-/// Nodes by number.
+/// The nodes of a test cluster, by node id.
 pub struct Cluster {
-    pub hub: Hub,
+    pub hub: MemoryNetwork,
     pub nodes: BTreeMap<u64, TestNode>,
-    pub first: Vec<(Voter, String)>,
+    pub initial_voters: Vec<(Voter, String)>,
 }
 
 impl Cluster {
-    /// Three nodes that begin the group together.
+    /// Starts three nodes as the initial voters of the group.
     pub async fn start() -> Self {
-        let hub = Hub::default();
-        let first: Vec<_> = (1..=3).map(|node| (voter(node, 1), address(node))).collect();
+        let hub = MemoryNetwork::default();
+        let initial_voters: Vec<_> = (1..=3).map(|node| (voter(node, 1), address(node))).collect();
         let mut nodes = BTreeMap::new();
-        for (me, address) in &first {
+        for (me, address) in &initial_voters {
             let node = TestNode::new(*me, address.clone(), hub.clone(), me.node.get());
             nodes.insert(me.node.get(), node);
         }
-        let mut cluster = Self { hub, nodes, first };
+        let mut cluster = Self { hub, nodes, initial_voters };
         for node in 1..=3 {
             cluster.boot(node).await;
         }
         cluster
     }
 
-    /// Starts a node on what its disk holds.
+    /// Starts a node from its state on disk.
     pub async fn boot(&mut self, node: u64) {
-        let first = self.first.clone();
-        self.nodes.get_mut(&node).unwrap().boot(Some(first)).await;
+        let initial_voters = self.initial_voters.clone();
+        self.nodes.get_mut(&node).unwrap().boot(Some(initial_voters)).await;
     }
 
     pub fn group(&self, node: u64) -> Group {
         self.nodes[&node].group()
     }
 
-    /// The node that leads and is heard by a majority.
+    /// Waits for a leader that a majority acknowledges, and returns its node id.
     pub async fn leader(&self) -> u64 {
         until("one node leads", || async {
             for (number, node) in &self.nodes {
@@ -95,13 +95,13 @@ impl Cluster {
         .await
     }
 
-    /// Any node that runs and does not lead.
+    /// Returns the id of a running node that is not the leader.
     pub async fn follower(&self) -> u64 {
         let leader = self.leader().await;
         *self.nodes.iter().find(|(number, node)| **number != leader && node.try_group().is_some()).unwrap().0
     }
 
-    /// Waits until all running replicas have applied the same, and returns their common hash.
+    /// Waits until all running replicas have applied the whole log, and returns their common state hash.
     pub async fn converge(&self) -> u64 {
         until("all replicas agree", || async {
             let running: Vec<Group> = self.nodes.values().filter_map(TestNode::try_group).collect();

@@ -1,4 +1,4 @@
-//! A network in memory.
+//! An in-memory network for the test cluster.
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -13,17 +13,17 @@ use tokio::io::DuplexStream;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::transport::Channel;
 
-/// Bytes under way on one connection in one direction.
-const BUFFER: usize = 256 << 10;
+/// Buffer size of a connection in each direction.
+const BUFFER_BYTES: usize = 256 << 10;
 
-/// Who listens on which address.
+/// Connects clients to listeners by address.
 #[derive(Clone, Default)]
-pub struct Hub {
+pub struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, UnboundedSender<io::Result<Connection>>>>>,
 }
 
-impl Hub {
-    /// Takes an address; whoever had it loses it.
+impl MemoryNetwork {
+    /// Listens on an address, replacing any previous listener.
     pub fn listen(&self, address: &str) -> BoxStream<'static, io::Result<Connection>> {
         let (listener, connections) = unbounded_channel();
         self.listeners.lock().unwrap().insert(address.to_owned(), listener);
@@ -41,14 +41,14 @@ impl Hub {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let listeners = self.listeners.lock().unwrap();
         let listener = listeners.get(address).ok_or_else(refused)?;
-        let (near, far) = tokio::io::duplex(BUFFER);
+        let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let from = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         listener.send(Ok(Connection::new(far, from))).map_err(|_| refused())?;
         Ok(near)
     }
 }
 
-impl Connect for Hub {
+impl Connect for MemoryNetwork {
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
         let (hub, to) = (self.clone(), address.to_owned());
         let dial = tower::service_fn(move |_| {

@@ -1,7 +1,7 @@
-//! One node that can be killed at any instant: its tasks are dropped with their runtime, its disks lose what was not
-//! synced.
+//! A test node that can be killed at any moment. A kill drops its runtime with all tasks, and its disks lose unsynced
+//! writes.
 
-use super::{CLUSTER, GROUP, Hub};
+use super::{CLUSTER, GROUP, MemoryNetwork};
 use quorate_consensus::{ConsensusOptions, EffectSink, Group, GroupEvent, Registry, StartError};
 use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::Voter;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// What a node was told, in order.
+/// Records the events of a node in order.
 #[derive(Clone, Default)]
 pub struct Events(Arc<Mutex<Vec<GroupEvent>>>);
 
@@ -29,7 +29,7 @@ impl Events {
 pub struct TestNode {
     pub me: Voter,
     pub address: String,
-    hub: Hub,
+    hub: MemoryNetwork,
     disk: SimDisk,
     store: SimStore,
     pub options: ConsensusOptions,
@@ -43,7 +43,7 @@ struct Running {
     events: Events,
 }
 
-/// Fast elections, and so little log kept that a few hundred small entries are too many.
+/// Returns options with fast elections and a short log, so that a few hundred entries cause a purge.
 pub fn options() -> ConsensusOptions {
     ConsensusOptions {
         heartbeat_interval: Duration::from_millis(60),
@@ -60,14 +60,14 @@ pub fn options() -> ConsensusOptions {
 }
 
 impl TestNode {
-    pub fn new(me: Voter, address: String, hub: Hub, seed: u64) -> Self {
+    pub fn new(me: Voter, address: String, hub: MemoryNetwork, seed: u64) -> Self {
         let (disk, store) = (SimDisk::new(seed), SimStore::new(seed));
         Self { me, address, hub, disk, store, options: options(), running: None }
     }
 
-    /// Starts it on what its disk holds; with `first`, it may begin the group.
-    pub async fn boot(&mut self, first: Option<Vec<(Voter, String)>>) {
-        assert!(self.running.is_none(), "it runs already");
+    /// Starts the node from its state on disk. With `initial_voters`, it may initialize the group.
+    pub async fn boot(&mut self, initial_voters: Option<Vec<(Voter, String)>>) {
+        assert!(self.running.is_none(), "the node is already running");
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (disk, store) = (self.disk.mount(), self.store.mount());
         let (me, hub, options, events) = (self.me, self.hub.clone(), self.options.clone(), Events::default());
@@ -78,10 +78,12 @@ impl TestNode {
             let registry = Registry::new(me, CLUSTER, storage.clone(), connect, options, Arc::new(sink));
             let router = server(&ServerOptions::peer()).add_service(registry.service());
             tokio::spawn(router.serve_with_incoming(hub.listen(&address)));
-            match registry.start_group(GROUP, first.clone()).await {
+            match registry.start_group(GROUP, initial_voters.clone()).await {
                 Ok(_) => {}
                 // The other nodes may have to start first.
-                Err(StartError::Damaged(_)) => drop(tokio::spawn(start_repaired(registry.clone(), first))),
+                Err(StartError::Damaged(_)) => {
+                    drop(tokio::spawn(start_after_repair(registry.clone(), initial_voters)))
+                }
                 Err(error) => panic!("{error}"),
             }
             (registry, storage)
@@ -90,7 +92,7 @@ impl TestNode {
         self.running = Some(Running { runtime, registry, storage, events });
     }
 
-    /// Flips a bit of `bytes` where they are in the log, as often as they are there.
+    /// Flips one bit in every occurrence of `bytes` in the log segments.
     pub async fn damage(&self, bytes: &[u8]) {
         let mut found = 0;
         for (path, len, _) in self.disk.files().into_iter().filter(|(path, ..)| path.ends_with(".seg")) {
@@ -101,15 +103,15 @@ impl TestNode {
                 found += 1;
             }
         }
-        assert!(found > 0, "the log does not have these bytes");
+        assert!(found > 0, "the log does not contain these bytes");
     }
 
     pub fn storage(&self) -> Storage {
         self.running.as_ref().unwrap().storage.clone()
     }
 
-    /// The group leaves the node, and comes back to it: there is nothing of it on the disk.
-    pub async fn leave_and_return(&self) {
+    /// Removes the group and its data from this node, then starts it again as an empty replica.
+    pub async fn remove_and_readd_group(&self) {
         let Running { runtime, registry, storage, .. } = self.running.as_ref().unwrap();
         let (registry, storage) = (registry.clone(), storage.clone());
         let returned = runtime.spawn(async move {
@@ -120,9 +122,9 @@ impl TestNode {
         returned.await.unwrap();
     }
 
-    /// From now on each call of its row store takes up to so long.
-    pub fn slow_down(&self, call: Duration) {
-        self.store.set_latency(call);
+    /// Makes each call to the row store take up to `latency`.
+    pub fn set_store_latency(&self, latency: Duration) {
+        self.store.set_latency(latency);
     }
 
     pub fn registry(&self) -> Registry {
@@ -141,18 +143,18 @@ impl TestNode {
         self.running.as_ref().unwrap().events.clone()
     }
 
-    /// Cuts its power.
+    /// Simulates a power failure.
     pub fn kill(&mut self) {
         self.hub.close(&self.address);
         let runtime = self.running.take().unwrap().runtime;
-        // Not in the background: a task that is being polled could still answer somebody. And not on this thread, which
-        // belongs to another runtime.
+        // Wait for the runtime to stop, or a running task could still respond to a peer. Use another thread, because a
+        // runtime cannot be dropped inside another runtime.
         std::thread::spawn(move || drop(runtime)).join().unwrap();
         self.disk.crash();
         self.store.crash();
     }
 
-    /// Stops it in order.
+    /// Shuts the node down cleanly.
     pub async fn stop(&mut self) {
         let running = self.running.take().unwrap();
         let registry = running.registry.clone();
@@ -162,8 +164,8 @@ impl TestNode {
     }
 }
 
-async fn start_repaired(registry: Registry, first: Option<Vec<(Voter, String)>>) {
-    while let Err(StartError::Damaged(_)) = registry.start_group(GROUP, first.clone()).await {
+async fn start_after_repair(registry: Registry, initial_voters: Option<Vec<(Voter, String)>>) {
+    while let Err(StartError::Damaged(_)) = registry.start_group(GROUP, initial_voters.clone()).await {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -1,39 +1,43 @@
-//! A machine with its log, its clock and its conversations.
+//! The test driver: applies operations to a state machine, in place of Raft and the node.
+//!
+//! The driver keeps the log, a manual clock and the sequence number of each session. Most methods build one log entry,
+//! apply it and return the reply and the effects.
 
 use super::{
-    BODY, SHARD, attach, bind, bind_from, commit, create_subscription, create_topic, opened, publish_each,
-    publish_of, record, sub, topic,
+    BODY, SHARD, attach, bind, bind_from, commit, create_subscription, create_topic, node_record,
+    opened_session, publish_each, publish_with_bodies, sub, topic,
 };
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
-    Answer, Applied, Batch, CommitSettle, Effect, Ended, Envelope, Machine, MessageOptions, Op, Origin,
+    Answer, Applied, Batch, CommitSettle, Effect, Envelope, FinishedRun, Machine, MessageOptions, Op, Origin,
     Publish, Reply, SettleResult, Settlement, Shard, Start, SubscriptionView, TopicConfig, TopicView,
     Verdict,
 };
 use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One operation on its way into an entry, with its fragment of the block.
+/// An operation that is ready to be added to a log entry, with its payloads (its fragment of the entry's block).
 #[derive(Clone, Debug)]
 pub struct Step {
     pub envelope: Envelope,
     pub fragment: Bytes,
 }
 
-/// A machine, everything that was applied to it, and the next number of each conversation.
+/// A state machine, the log entries that were applied to it, and the last sequence number of each session.
 pub struct Driver {
     pub machine: Machine,
     pub log: Vec<(LogId, Batch)>,
-    /// Milliseconds; stamps of coming entries.
+    /// Timestamp of the next entry, in milliseconds.
     pub time: u64,
     pub term: u64,
-    numbers: BTreeMap<SessionId, u64>,
-    /// Entries that carried a block, and those that were dropped.
+    last_sequences: BTreeMap<SessionId, u64>,
+    /// Log indexes of the entries that carried a block.
     pub written: BTreeSet<u64>,
+    /// Log indexes of the entries whose block the state machine has released.
     pub dropped: BTreeSet<u64>,
-    /// What ever left subscriptions for good.
-    pub ended: Vec<Ended>,
-    /// The body of a publish's first message, and of the others.
+    /// Every message that has left a subscription permanently, with its outcome.
+    pub finished: Vec<FinishedRun>,
+    /// The body of the first message of a publish, and the body of all its other messages.
     pub bodies: [&'static [u8]; 2],
 }
 
@@ -48,25 +52,28 @@ impl Driver {
             log: Vec::new(),
             time: 1_000,
             term: 1,
-            numbers: BTreeMap::new(),
+            last_sequences: BTreeMap::new(),
             written: BTreeSet::new(),
             dropped: BTreeSet::new(),
-            ended: Vec::new(),
+            finished: Vec::new(),
             bodies: [BODY; 2],
         }
     }
 
-    /// A shard with a session of node 1 that asks for things.
+    /// Creates a shard and opens a session for node 1.
     pub fn shard() -> (Self, SessionId) {
         let mut driver = Self::new(SHARD);
         let session = driver.hello(1, 1);
         (driver, session)
     }
 
-    /// Group 0 of a cluster that so many nodes form.
-    pub fn formed(nodes: u64) -> Self {
+    /// Creates the system group of a newly formed cluster with this many nodes.
+    pub fn formed_cluster(nodes: u64) -> Self {
         let mut driver = Self::new(GroupId::SYSTEM);
-        driver.lead(Op::FormCluster { nodes: (1..=nodes).map(|n| record(n, n)).collect() }).0.unwrap();
+        driver
+            .run_leader(Op::FormCluster { nodes: (1..=nodes).map(|n| node_record(n, n)).collect() })
+            .0
+            .unwrap();
         driver
     }
 
@@ -75,7 +82,7 @@ impl Driver {
         let mut block = BytesMut::new();
         steps.iter().for_each(|s| block.extend_from_slice(&s.fragment));
         let ops = steps.iter().map(|s| s.envelope.clone()).collect();
-        self.apply_batch(Batch { stamp: Millis::new(self.time), ops, block: block.freeze() })
+        self.apply_batch(Batch { timestamp: Millis::new(self.time), ops, block: block.freeze() })
     }
 
     pub fn apply_batch(&mut self, batch: Batch) -> Applied {
@@ -90,14 +97,14 @@ impl Driver {
                 assert!(self.dropped.insert(*index), "block {index} was dropped twice");
             }
         }
-        self.ended.extend_from_slice(&applied.ended);
+        self.finished.extend_from_slice(&applied.finished);
         self.log.push((id, batch));
         applied
     }
 
-    /// The next operation of a session.
+    /// Gives an operation the session's next sequence number.
     pub fn step(&mut self, session: SessionId, op: Op) -> Step {
-        let sequence = self.numbers.entry(session).or_default();
+        let sequence = self.last_sequences.entry(session).or_default();
         *sequence += 1;
         Step {
             envelope: Envelope { origin: Origin::Session { session, sequence: *sequence }, op },
@@ -105,38 +112,38 @@ impl Driver {
         }
     }
 
-    /// The next publish of a session: (subject, count) runs.
+    /// Builds the session's next publish from (subject, count) runs.
     pub fn publish_step(&mut self, session: SessionId, topic: &str, runs: &[(&str, u32)]) -> Step {
         let (publish, fragment) = self.new_publish(topic, runs);
         let step = self.step(session, Op::Publish(publish));
         Step { fragment, ..step }
     }
 
-    /// The same with options.
+    /// Like [`Self::publish_step`], with message options for each run.
     pub fn publish_with_step(
         &mut self,
         session: SessionId,
         topic: &str,
         runs: &[(&str, u32, MessageOptions)],
     ) -> Step {
-        let (publish, fragment) = publish_of(topic, runs, self.bodies);
+        let (publish, fragment) = publish_with_bodies(topic, runs, self.bodies);
         let step = self.step(session, Op::Publish(publish));
         Step { fragment, ..step }
     }
 
     fn new_publish(&self, topic: &str, runs: &[(&str, u32)]) -> (Publish, Bytes) {
         let plain = |(subject, count): &(_, _)| (*subject, *count, MessageOptions::default());
-        publish_of(topic, &runs.iter().map(plain).collect::<Vec<_>>(), self.bodies)
+        publish_with_bodies(topic, &runs.iter().map(plain).collect::<Vec<_>>(), self.bodies)
     }
 
-    /// The next publish of a session to several topics in turn.
+    /// Builds the session's next request that publishes to several topics.
     pub fn publish_each_step(&mut self, session: SessionId, parts: &[(&str, Vec<(&str, u32)>)]) -> Step {
         let (op, fragment) = publish_each(parts.iter().map(|(topic, runs)| self.new_publish(topic, runs)));
         let step = self.step(session, op);
         Step { fragment, ..step }
     }
 
-    /// The next commit of a session: what it settles, and what it publishes to several topics.
+    /// Builds the session's next commit from its settlements and its (topic, runs) publishes.
     pub fn commit_step(
         &mut self,
         session: SessionId,
@@ -148,17 +155,17 @@ impl Driver {
         Step { fragment, ..step }
     }
 
-    /// Goes on with the numbers of a session after this one.
-    pub fn set_last_number(&mut self, session: SessionId, last: u64) {
-        self.numbers.insert(session, last);
+    /// Makes the session continue with sequence number `last + 1`.
+    pub fn set_last_sequence(&mut self, session: SessionId, last: u64) {
+        self.last_sequences.insert(session, last);
     }
 
-    /// The number of a session's last operation.
-    pub fn last_number(&self, session: SessionId) -> u64 {
-        self.numbers.get(&session).copied().unwrap_or_default()
+    /// The sequence number of the session's last operation.
+    pub fn last_sequence(&self, session: SessionId) -> u64 {
+        self.last_sequences.get(&session).copied().unwrap_or_default()
     }
 
-    /// One entry with one operation of a session.
+    /// Applies an entry that contains only the session's next operation.
     pub fn run(&mut self, session: SessionId, op: Op) -> (Reply, Vec<Effect>) {
         let step = self.step(session, op);
         self.run_step(&step)
@@ -169,43 +176,45 @@ impl Driver {
         (applied.replies.remove(0), applied.effects)
     }
 
-    /// One entry with one operation of the leader.
-    pub fn lead(&mut self, op: Op) -> (Reply, Vec<Effect>) {
+    /// Applies an entry that contains only one operation of the leader, which needs no session.
+    pub fn run_leader(&mut self, op: Op) -> (Reply, Vec<Effect>) {
         self.run_step(&Step { envelope: Envelope { origin: Origin::Leader, op }, fragment: Bytes::new() })
     }
 
-    /// An operation that must be done.
-    pub fn done(&mut self, session: SessionId, op: Op) -> Vec<Effect> {
+    /// Like [`Self::run`], but panics if the operation is refused.
+    pub fn run_ok(&mut self, session: SessionId, op: Op) -> Vec<Effect> {
         let (reply, effects) = self.run(session, op);
         reply.unwrap_or_else(|refusal| panic!("refused: {refusal}"));
         effects
     }
 
     pub fn hello(&mut self, node: u64, boot: u64) -> SessionId {
-        opened(&self.lead(Op::Hello { node: NodeId::new(node), boot: BootId::new(boot) }).0)
+        opened_session(
+            &self.run_leader(Op::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(boot) }).0,
+        )
     }
 
-    /// Lets time pass and acts on what is due, until nothing more is due.
-    pub fn pass(&mut self, ms: u64) -> Vec<Effect> {
+    /// Advances the clock, then applies ticks until no timer task is due.
+    pub fn advance(&mut self, ms: u64) -> Vec<Effect> {
         self.time += ms;
-        let mut effects = self.lead(Op::Tick).1;
+        let mut effects = self.run_leader(Op::Tick).1;
         for _ in 0..100_000 {
             if self.machine.next_due().is_none_or(|at| at.get() > self.time) {
                 return effects;
             }
-            effects.extend(self.lead(Op::Tick).1);
+            effects.extend(self.run_leader(Op::Tick).1);
         }
-        panic!("ticks do not finish what is due");
+        panic!("timer tasks are still due after 100,000 ticks");
     }
 
-    pub fn topic(&mut self, session: SessionId, name: &str) {
-        self.done(session, create_topic(name, TopicConfig::default()));
+    pub fn create_topic(&mut self, session: SessionId, name: &str) {
+        self.run_ok(session, create_topic(name, TopicConfig::default()));
     }
 
-    /// A subscription with one binding.
-    pub fn bound(&mut self, session: SessionId, subscription: &str, topic_name: &str, filter: &str) {
-        self.done(session, create_subscription(subscription, super::without_backoff()));
-        self.done(session, bind(topic_name, subscription, filter));
+    /// Creates a subscription without backoff and binds it to a topic.
+    pub fn subscribe(&mut self, session: SessionId, subscription: &str, topic_name: &str, filter: &str) {
+        self.run_ok(session, create_subscription(subscription, super::without_backoff()));
+        self.run_ok(session, bind(topic_name, subscription, filter));
     }
 
     pub fn try_publish(
@@ -218,7 +227,7 @@ impl Driver {
         self.run_step(&step)
     }
 
-    /// A publish that must be done.
+    /// Publishes (subject, count) runs, and panics if the publish is refused.
     pub fn publish(&mut self, session: SessionId, topic: &str, runs: &[(&str, u32)]) -> Vec<Effect> {
         let (reply, effects) = self.try_publish(session, topic, runs);
         assert!(matches!(reply, Ok(Answer::Published { .. })), "not published: {reply:?}");
@@ -233,25 +242,26 @@ impl Driver {
         credit: u32,
     ) -> (ConsumerId, Vec<Effect>) {
         let consumer = ConsumerId { session, number };
-        (consumer, self.done(session, attach(consumer, subscription, credit)))
+        (consumer, self.run_ok(session, attach(consumer, subscription, credit)))
     }
 
-    /// Settles one of the leases that a consumer holds, from a message in the middle of it on; nothing if it holds none.
+    /// Settles one of the consumer's leases, except for its first `skip` messages. `lease` and `skip` wrap around. Does
+    /// nothing if the consumer holds no lease.
     pub fn settle_part(&mut self, consumer: ConsumerId, lease: usize, skip: u64, verdict: Verdict) {
         let leases = self.state().leases_of(consumer);
         let Some(lease) = leases.get(lease % leases.len().max(1)) else { return };
         let (first, last) = (lease.position + skip % lease.count, lease.position + lease.count - 1);
         let settlements = vec![Settlement { first, last, attempt: lease.attempt, verdict }];
-        self.done(consumer.session, Op::Settle { consumer, settlements });
+        self.run_ok(consumer.session, Op::Settle { consumer, settlements });
     }
 
-    /// A new subscription that begins with what a topic keeps from that offset on.
-    pub fn subscribe_late(&mut self, session: SessionId, topic: &str, name: &str, from: u64) {
-        self.done(session, create_subscription(name, super::without_backoff()));
-        self.done(session, bind_from(topic, name, &["#"], Start::Offset(from)));
+    /// Creates a subscription that starts with the topic's retained messages at offset `from`.
+    pub fn subscribe_from(&mut self, session: SessionId, topic: &str, name: &str, from: u64) {
+        self.run_ok(session, create_subscription(name, super::without_backoff()));
+        self.run_ok(session, bind_from(topic, name, &["#"], Start::Offset(from)));
     }
 
-    /// Settles one range under the consumer's own session.
+    /// Settles one range of positions in the consumer's own session.
     pub fn settle(
         &mut self,
         consumer: ConsumerId,
@@ -280,18 +290,18 @@ impl Driver {
         self.state().topic(&topic(name)).unwrap()
     }
 
-    /// Everything that must hold after any entry, whatever it was.
+    /// Checks the invariants that must hold after every entry.
     pub fn check(&self) {
         if self.machine.shard().is_none() {
             return;
         }
         assert_eq!(self.machine.check(), []);
         let live: BTreeSet<u64> = self.machine.live_blocks().into_iter().collect();
-        let kept: BTreeSet<u64> = self.written.difference(&self.dropped).copied().collect();
-        assert_eq!(live, kept, "blocks that are needed are exactly those that were written and not dropped");
+        let not_dropped: BTreeSet<u64> = self.written.difference(&self.dropped).copied().collect();
+        assert_eq!(live, not_dropped, "the live blocks must be those that were written and not dropped");
     }
 
-    /// The same machine, out of its rows.
+    /// A new state machine that is loaded from this one's rows, as after a restart.
     pub fn reloaded(&self) -> Machine {
         Machine::load(self.machine.group(), self.machine.image()).unwrap()
     }

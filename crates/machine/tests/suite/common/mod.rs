@@ -1,5 +1,8 @@
-//! What every test of this crate drives, and the operations it drives it with.
-#![allow(dead_code, unreachable_pub, missing_docs, reason = "each test binary uses its part")]
+//! Helpers for all tests of the state machine: the [`Driver`], and builders for names and operations.
+//!
+//! Some builders imitate the leader's background tasks (backfill scans, compaction, merging of blocks), which read
+//! payloads from the log and then propose an operation.
+#![allow(dead_code, unreachable_pub, missing_docs, reason = "shared test helpers, not a public API")]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod driver;
@@ -9,10 +12,10 @@ pub use driver::{Driver, Step};
 use bytes::{Bytes, BytesMut};
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, Backoff, BlockSlice, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity,
-    Effect, Envelope, GatheredBlock, KeptRun, KeyHash, LeaseRun, LooseBlock, Match, MessageOptions,
-    NodeRecord, Op, Origin, Publish, PublishRun, Publishes, Reply, Scan, ScatteredBlocks, SparseSearch,
-    Start, SubscriptionConfig, TopicConfig,
+    Answer, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock, CompactedBlock, ConfigureMode,
+    ConsumerIdentity, Effect, Envelope, KeyHash, LeaseRun, Match, MergedBlock, MessageOptions, NodeRecord,
+    Op, Origin, Publish, PublishRun, Publishes, Reply, RetainedRun, Scan, SmallBlocks, SparseSearch, Start,
+    SubscriptionConfig, TopicConfig,
 };
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
@@ -23,11 +26,11 @@ use std::time::Duration;
 /// The group of the shard under test.
 pub const SHARD: GroupId = GroupId::new(1);
 
-/// Bytes of every message.
+/// The default message body.
 pub const BODY: &[u8] = b"0123456789";
 
-/// A node under its usual addresses.
-pub fn record(node: u64, incarnation: u64) -> NodeRecord {
+/// A node record whose addresses are derived from the node id.
+pub fn node_record(node: u64, incarnation: u64) -> NodeRecord {
     NodeRecord {
         node: NodeId::new(node),
         incarnation: Incarnation::new(incarnation),
@@ -41,12 +44,13 @@ pub fn attach(consumer: ConsumerId, subscription: &str, credit: u32) -> Op {
     Op::Attach { consumer, subscription: sub(subscription), credit, priority: 0, identity: None }
 }
 
-/// An identity of a few; 0 is none.
-pub fn identity(who: u8, epoch: u64) -> Option<ConsumerIdentity> {
-    (who > 0).then_some(ConsumerIdentity { token: [who; ConsumerIdentity::TOKEN_BYTES], epoch })
+/// A consumer identity whose token is derived from `identity_number`, or `None` for 0.
+pub fn identity(identity_number: u8, epoch: u64) -> Option<ConsumerIdentity> {
+    (identity_number > 0)
+        .then_some(ConsumerIdentity { token: [identity_number; ConsumerIdentity::TOKEN_BYTES], epoch })
 }
 
-/// Opens a producer as one of a few instances; 0 is none.
+/// Opens a producer with a timeout of `ms` milliseconds. Instance 0 means that no instance is given.
 pub fn open_producer(name: &str, instance: u8, ms: u64) -> Op {
     let instance = (instance > 0).then_some([instance; 16]);
     Op::OpenProducer {
@@ -61,7 +65,7 @@ pub fn producer(name: &str) -> ProducerName {
     ProducerName::parse(name).unwrap()
 }
 
-pub fn opened(reply: &Reply) -> SessionId {
+pub fn opened_session(reply: &Reply) -> SessionId {
     match reply {
         Ok(Answer::SessionOpened { session }) => *session,
         other => panic!("no session: {other:?}"),
@@ -112,7 +116,7 @@ pub fn bind_from(topic_name: &str, subscription: &str, filters: &[&str], start: 
     }
 }
 
-/// A filter, perhaps with headers: `a.*{all:k=v&j=w}` or `#{any:k=v}`.
+/// Parses a subject filter with optional header conditions: `a.*{all:k=v&j=w}` or `#{any:k=v}`.
 pub fn selector(text: &str) -> Selector {
     let (filter, headers) = text.split_once('{').unwrap_or((text, ""));
     let filter = Filter::parse(filter).unwrap();
@@ -125,48 +129,49 @@ pub fn selector(text: &str) -> Selector {
     Selector { filter, headers: Some(HeaderMatch::new(rule, pairs.map(pair)).unwrap()) }
 }
 
-/// What a leader finds who looks through at most `count` offsets, by the subject of each. Messages have no headers.
-pub fn routed<'a>(scan: &Scan, count: u64, subject: impl Fn(u64) -> &'a str) -> Op {
-    found(scan, count, |offset| (subject(offset), None, MessageOptions::default()))
+/// The `Route` operation that the leader proposes after it has scanned up to `count` offsets. `subject` returns the
+/// subject at an offset. The messages have no headers.
+pub fn route_by_subject<'a>(scan: &Scan, count: u64, subject: impl Fn(u64) -> &'a str) -> Op {
+    route_by_message(scan, count, |offset| (subject(offset), None, MessageOptions::default()))
 }
 
-/// As [`routed`], by the subject, the one header and the options of each.
-pub fn found<'a>(
+/// Like [`route_by_subject`], but `message` returns the subject, an optional header and the options at an offset.
+pub fn route_by_message<'a>(
     scan: &Scan,
     count: u64,
     message: impl Fn(u64) -> (&'a str, Option<(&'a str, &'a str)>, MessageOptions),
 ) -> Op {
     let to = scan.to.min(scan.from.saturating_add(count.max(1)));
-    let found = |offset| {
+    let match_at = |offset| {
         let (subject, header, options) = message(offset);
         let headers = || header.iter().map(|(name, value)| (*name, value.as_bytes()));
         let wanted = scan.selectors.iter().any(|selector| selector.matches(subject, headers()));
         wanted.then_some(Match { offset, count: 1, options })
     };
-    let matches = (scan.from..to).filter_map(found).collect();
+    let matches = (scan.from..to).filter_map(match_at).collect();
     let Scan { topic, subscription, version, from, .. } = *scan;
-    Op::Route { topic, subscription, version, from, to, matches }
+    Op::Backfill { topic, subscription, version, from, to, matches }
 }
 
-/// What a leader proposes that has read what is needed of blocks for which tombstones wait, or else of loose ones; `None` when there
-/// are none.
-pub fn compacted(driver: &Driver) -> Option<Step> {
-    let stale = driver.state().stale_blocks(64, Millis::new(driver.time));
-    let loose = || driver.state().loose_blocks(None, 64, driver.machine.now()).0;
-    copied(driver, if stale.is_empty() { loose() } else { stale })
+/// The leader's compaction proposal, or `None` if there is nothing to compact. Blocks that delay the removal of
+/// tombstones take precedence over other compactable blocks.
+pub fn compaction_proposal(driver: &Driver) -> Option<Step> {
+    let delaying = driver.state().blocks_delaying_tombstones(64, Millis::new(driver.time));
+    let compactable = || driver.state().compactable_blocks(None, 64, driver.machine.now()).0;
+    build_compaction(driver, if delaying.is_empty() { compactable() } else { delaying })
 }
 
 /// The leader's proposal after a search for sparse entries; `None` if there are none.
-pub fn compacted_sparse(driver: &Driver) -> Option<Step> {
+pub fn sparse_compaction_proposal(driver: &Driver) -> Option<Step> {
     let now = driver.machine.now();
     let mut search = SparseSearch::new(now, 1);
-    copied(driver, std::iter::from_fn(|| search.step(driver.state(), 2, now)).flatten().collect())
+    build_compaction(driver, std::iter::from_fn(|| search.step(driver.state(), 2, now)).flatten().collect())
 }
 
-fn copied(driver: &Driver, loose: Vec<LooseBlock>) -> Option<Step> {
+fn build_compaction(driver: &Driver, compactable: Vec<CompactableBlock>) -> Option<Step> {
     let mut fragments = BytesMut::new();
     let mut blocks = Vec::new();
-    for LooseBlock { topic, first, index, unsettled, slices, .. } in loose {
+    for CompactableBlock { topic, first, index, unsettled, slices, .. } in compactable {
         let (_, batch) = &driver.log[usize::try_from(index).unwrap()];
         let mut run = |slice: &BlockSlice| {
             assert_eq!(slice.index, index);
@@ -174,7 +179,7 @@ fn copied(driver: &Driver, loose: Vec<LooseBlock>) -> Option<Step> {
             let before = fragments.len();
             block::append_fragment(&mut fragments, &bodies);
             let fragment_bytes = u32::try_from(fragments.len() - before).unwrap();
-            KeptRun { offset: slice.offset, count: slice.count, fragment_bytes }
+            RetainedRun { offset: slice.offset, count: slice.count, fragment_bytes }
         };
         let runs = slices.iter().map(&mut run).collect();
         blocks.push(CompactedBlock { topic, first, index, runs, unsettled });
@@ -183,22 +188,23 @@ fn copied(driver: &Driver, loose: Vec<LooseBlock>) -> Option<Step> {
     (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })
 }
 
-/// What a leader proposes that has read blocks that are worth being written together, so many at least; `None` when there are none.
-pub fn gathered(driver: &Driver, parts_min: usize) -> Option<Step> {
-    gather(driver, parts_min, false)
+/// The leader's proposal to merge groups of at least `parts_min` small blocks, or `None` if there is no such group.
+pub fn merge_proposal(driver: &Driver, parts_min: usize) -> Option<Step> {
+    build_merge(driver, parts_min, false)
 }
 
-/// The same with as many bytes as all of them had before, so that each message's share stays what it was.
-pub fn gathered_alike(driver: &Driver, parts_min: usize) -> Option<Step> {
-    gather(driver, parts_min, true)
+/// Like [`merge_proposal`], but pads each merged block to the total size of its parts, so that the byte share of each
+/// message does not change.
+pub fn padded_merge_proposal(driver: &Driver, parts_min: usize) -> Option<Step> {
+    build_merge(driver, parts_min, true)
 }
 
-fn gather(driver: &Driver, parts_min: usize, alike: bool) -> Option<Step> {
-    let (scattered, end) = driver.state().scattered_blocks(None, parts_min, usize::MAX);
+fn build_merge(driver: &Driver, parts_min: usize, pad: bool) -> Option<Step> {
+    let (groups, end) = driver.state().find_small_blocks(None, parts_min, usize::MAX);
     assert_eq!(end, None);
     let mut fragments = BytesMut::new();
     let mut blocks = Vec::new();
-    for ScatteredBlocks { topic, first, parts, slices, bytes } in scattered {
+    for SmallBlocks { topic, first, parts, slices, bytes } in groups {
         let read = |slice: &BlockSlice| {
             let (_, batch) = &driver.log[usize::try_from(slice.index).unwrap()];
             block::bodies(&batch.block, slice.fragment, slice.slot, slice.count).unwrap()
@@ -206,19 +212,19 @@ fn gather(driver: &Driver, parts_min: usize, alike: bool) -> Option<Step> {
         let bodies: Vec<Bytes> = slices.iter().flat_map(read).collect();
         let before = fragments.len();
         block::append_fragment(&mut fragments, &bodies);
-        if alike {
+        if pad {
             fragments.resize(before + usize::try_from(bytes).unwrap(), 0);
             let length = u32::try_from(bytes).unwrap().to_le_bytes();
             fragments[before..before + 4].copy_from_slice(&length);
         }
         let fragment_bytes = u32::try_from(fragments.len() - before).unwrap();
-        blocks.push(GatheredBlock { topic, first, parts, fragment_bytes });
+        blocks.push(MergedBlock { topic, first, parts, fragment_bytes });
     }
-    let envelope = Envelope { origin: Origin::Leader, op: Op::Gather { blocks } };
+    let envelope = Envelope { origin: Origin::Leader, op: Op::MergeBlocks { blocks } };
     (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })
 }
 
-/// A publish of (subject, count) runs, and its fragment.
+/// Builds a publish and its fragment from (subject, count) runs.
 pub fn publish(topic_name: &str, runs: &[(&str, u32)]) -> (Publish, Bytes) {
     let mut plain = Vec::new();
     for (subject, count) in runs {
@@ -227,13 +233,13 @@ pub fn publish(topic_name: &str, runs: &[(&str, u32)]) -> (Publish, Bytes) {
     publish_with(topic_name, &plain)
 }
 
-/// The same of runs with options.
+/// Like [`publish`], with message options for each run.
 pub fn publish_with(topic_name: &str, runs: &[(&str, u32, MessageOptions)]) -> (Publish, Bytes) {
-    publish_of(topic_name, runs, [BODY; 2])
+    publish_with_bodies(topic_name, runs, [BODY; 2])
 }
 
-/// The same, with other bodies: that of the first message and that of the others.
-pub fn publish_of(
+/// Like [`publish_with`], with the body of the first message and the body of all other messages.
+pub fn publish_with_bodies(
     topic_name: &str,
     runs: &[(&str, u32, MessageOptions)],
     [first, other]: [&[u8]; 2],
@@ -257,13 +263,13 @@ pub fn publish_of(
     (publish, fragment)
 }
 
-/// Publishes in one operation, and their fragments one after the other.
+/// Combines publishes into one operation and concatenates their fragments.
 pub fn publish_each(parts: impl Iterator<Item = (Publish, Bytes)>) -> (Op, Bytes) {
     let (publishes, fragments): (Vec<_>, Vec<_>) = parts.unzip();
     (Op::PublishEach(Publishes::new(&publishes)), fragments.concat().into())
 }
 
-/// A commit, and the fragments of what it publishes one after the other.
+/// Builds a commit and concatenates the fragments of its publishes.
 pub fn commit(settles: Vec<CommitSettle>, parts: impl Iterator<Item = (Publish, Bytes)>) -> (Op, Bytes) {
     let (publishes, fragments): (Vec<_>, Vec<_>) = parts.unzip();
     let publishes = Publishes::new(&publishes);
@@ -279,12 +285,12 @@ pub fn delivered(effects: &[Effect], consumer: ConsumerId) -> Vec<LeaseRun> {
     runs.flatten().collect()
 }
 
-/// The positions delivered to a consumer, one by one, with their attempt.
+/// The (position, attempt) of each message delivered to a consumer, in order.
 pub fn positions(effects: &[Effect], consumer: ConsumerId) -> Vec<(u64, u32)> {
     let runs = delivered(effects, consumer);
     runs.iter().flat_map(|r| (r.position..r.position + r.count).map(|p| (p, r.attempt))).collect()
 }
 
 pub fn reason(reply: &Reply) -> Option<Reason> {
-    reply.as_ref().err().map(|refusal| refusal.reason)
+    reply.as_ref().err().map(|refusal| refusal.reason())
 }

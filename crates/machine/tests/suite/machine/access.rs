@@ -1,4 +1,4 @@
-//! Users and roles in the system group.
+//! Tests of the users and roles that the system group stores.
 
 use crate::common::Driver;
 use quorate_machine::{
@@ -18,12 +18,12 @@ fn hash(text: &str) -> PasswordHash {
     PasswordHash(format!("$argon2id${text}"))
 }
 
-fn create(user: &str, of: &[&str], first: bool) -> Op {
-    let user = UserRecord { name: name(user), password: Some(hash(user)), roles: roles(of) };
-    Op::Access(AccessChange::CreateUser { user, first })
+fn create_user(user: &str, role_names: &[&str], only_if_first: bool) -> Op {
+    let user = UserRecord { name: name(user), password: Some(hash(user)), roles: roles(role_names) };
+    Op::Access(AccessChange::CreateUser { user, only_if_first })
 }
 
-fn put(role: &str, grants: usize) -> Op {
+fn put_role(role: &str, grants: usize) -> Op {
     let grant = Grant {
         permissions: vec![Permission::Publish],
         namespace: None,
@@ -33,7 +33,7 @@ fn put(role: &str, grants: usize) -> Op {
     Op::Access(AccessChange::PutRole { role })
 }
 
-fn alter(user: &str, change: UserChange) -> Op {
+fn change_user(user: &str, change: UserChange) -> Op {
     Op::Access(AccessChange::ChangeUser { user: name(user), change })
 }
 
@@ -46,61 +46,64 @@ fn delete_role(role: &str) -> Op {
 }
 
 fn reason(reply: Reply) -> Reason {
-    reply.unwrap_err().reason
+    reply.unwrap_err().reason()
 }
 
 #[test]
-fn users_have_roles_that_are_there_and_roles_stay_while_users_have_them() {
+fn roles_must_exist_and_cannot_be_deleted_while_in_use() {
     let mut driver = Driver::new(GroupId::SYSTEM);
-    let mut ask = |op| driver.lead(op).0;
-    assert_eq!(reason(ask(create("ann", &["clerk"], false))), Reason::RoleNotFound);
-    assert_eq!(ask(put("clerk", 1)), Ok(Answer::Done));
-    assert_eq!(ask(create("ann", &["clerk", "admin"], false)), Ok(Answer::Done));
-    assert_eq!(reason(ask(create("ann", &[], false))), Reason::UserExists);
-    assert_eq!(reason(ask(delete_role("clerk"))), Reason::RoleInUse);
-    assert_eq!(reason(ask(delete_role("admin"))), Reason::RoleInUse);
-    assert_eq!(reason(ask(put("admin", 1))), Reason::InvalidArgument);
-    assert_eq!(reason(ask(put("many", 101))), Reason::LimitReached);
+    let mut run = |op| driver.run_leader(op).0;
+    assert_eq!(reason(run(create_user("ann", &["clerk"], false))), Reason::RoleNotFound);
+    assert_eq!(run(put_role("clerk", 1)), Ok(Answer::Done));
+    assert_eq!(run(create_user("ann", &["clerk", "admin"], false)), Ok(Answer::Done));
+    assert_eq!(reason(run(create_user("ann", &[], false))), Reason::UserExists);
+    assert_eq!(reason(run(delete_role("clerk"))), Reason::RoleInUse);
+    assert_eq!(reason(run(delete_role("admin"))), Reason::RoleInUse);
+    assert_eq!(reason(run(put_role("admin", 1))), Reason::InvalidArgument);
+    assert_eq!(reason(run(put_role("many", 101))), Reason::LimitReached);
     let change = UserChange { password: Some(None), roles: Some(roles(&["nobody"])) };
-    assert_eq!(reason(ask(alter("ann", change))), Reason::RoleNotFound);
+    assert_eq!(reason(run(change_user("ann", change))), Reason::RoleNotFound);
     let change = UserChange { password: None, roles: Some(Vec::new()) };
-    assert_eq!(ask(alter("ann", change.clone())), Ok(Answer::Done));
-    assert_eq!(reason(ask(alter("bob", change))), Reason::UserNotFound);
+    assert_eq!(run(change_user("ann", change.clone())), Ok(Answer::Done));
+    assert_eq!(reason(run(change_user("bob", change))), Reason::UserNotFound);
     let change = UserChange { password: Some(Some(PasswordHash("plain text".to_owned()))), roles: None };
-    assert_eq!(reason(ask(alter("ann", change))), Reason::InvalidArgument);
-    assert_eq!(ask(delete_role("clerk")), Ok(Answer::Done));
-    assert_eq!(reason(ask(delete_role("clerk"))), Reason::RoleNotFound);
+    assert_eq!(reason(run(change_user("ann", change))), Reason::InvalidArgument);
+    assert_eq!(run(delete_role("clerk")), Ok(Answer::Done));
+    assert_eq!(reason(run(delete_role("clerk"))), Reason::RoleNotFound);
     let user = driver.machine.system().unwrap().users().remove(0);
     assert_eq!(user, UserRecord { name: name("ann"), password: Some(hash("ann")), roles: Vec::new() });
 }
 
 #[test]
-fn a_first_user_is_made_only_while_there_is_none() {
+fn first_user_is_created_only_if_no_user_exists() {
     let mut driver = Driver::new(GroupId::SYSTEM);
-    let mut ask = |op| driver.lead(op).0;
-    assert_eq!(ask(create("admin", &["admin"], true)), Ok(Answer::Done));
-    assert_eq!(reason(ask(create("second", &["admin"], true))), Reason::UserExists);
-    assert_eq!(ask(delete_user("admin")), Ok(Answer::Done));
-    assert_eq!(reason(ask(delete_user("admin"))), Reason::UserNotFound);
-    assert_eq!(ask(create("admin", &["admin"], true)), Ok(Answer::Done));
+    let mut run = |op| driver.run_leader(op).0;
+    assert_eq!(run(create_user("admin", &["admin"], true)), Ok(Answer::Done));
+    assert_eq!(reason(run(create_user("second", &["admin"], true))), Reason::UserExists);
+    assert_eq!(run(delete_user("admin")), Ok(Answer::Done));
+    assert_eq!(reason(run(delete_user("admin"))), Reason::UserNotFound);
+    assert_eq!(run(create_user("admin", &["admin"], true)), Ok(Answer::Done));
 }
 
 #[test]
-fn nodes_hear_of_changes_and_what_is_loaded_is_what_was_there() {
+fn access_changes_notify_nodes_and_survive_a_reload() {
     let mut driver = Driver::new(GroupId::SYSTEM);
-    for op in
-        [put("clerk", 2), put("ops", 1), create("ann", &["clerk"], false), create("bob", &["ops"], false)]
-    {
-        let (reply, effects) = driver.lead(op);
+    for op in [
+        put_role("clerk", 2),
+        put_role("ops", 1),
+        create_user("ann", &["clerk"], false),
+        create_user("bob", &["ops"], false),
+    ] {
+        let (reply, effects) = driver.run_leader(op);
         assert_eq!((reply, effects), (Ok(Answer::Done), vec![Effect::PlacementChanged]));
     }
-    driver.lead(delete_user("ann")).0.unwrap();
-    driver.lead(create("cid", &["clerk"], false)).0.unwrap();
+    driver.run_leader(delete_user("ann")).0.unwrap();
+    driver.run_leader(create_user("cid", &["clerk"], false)).0.unwrap();
     let loaded = Machine::load(GroupId::SYSTEM, driver.machine.image()).unwrap();
     assert_eq!(loaded.image(), driver.machine.image());
     assert_eq!(loaded.system().unwrap().users(), driver.machine.system().unwrap().users());
     assert_eq!(loaded.system().unwrap().roles(), driver.machine.system().unwrap().roles());
-    // What was written row by row is the same as all of it at once.
+    // The incremental row changes must add up to the full image.
     let mut rows = std::collections::BTreeMap::new();
     for (key, value) in driver.machine.take_changes() {
         match value {

@@ -1,7 +1,12 @@
-//! Compaction by key: the newest message of each key is there whatever happens, with its content, and little else is.
+//! Tests of compaction by key.
+//!
+//! A compacted topic must always retain the newest message of each key with its content, and should retain little else.
+//! A tombstone is an empty message that deletes its key.
 
-use crate::common::{self, Driver, SHARD, Step, compacted, create_subscription, create_topic, sub, topic};
-use crate::machine::surroundings::{Event, event, happen};
+use crate::common::{
+    self, Driver, SHARD, Step, compaction_proposal, create_subscription, create_topic, sub, topic,
+};
+use crate::machine::events::{Event, any_event, apply_event};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
@@ -13,15 +18,15 @@ use quorate_types::{Limits, Millis, Reason, SessionId, Subject};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A tombstone is kept for a day where retention says nothing.
+/// One day in milliseconds: how long a tombstone is retained in a topic without a retention age.
 const DAY: u64 = 24 * 60 * 60 * 1_000;
 
-fn keeps(age: Option<u64>) -> TopicConfig {
+fn compacted_config(age: Option<u64>) -> TopicConfig {
     let retention_age = age.map(Duration::from_millis);
     TopicConfig { compacted: true, retention_age, ..TopicConfig::default() }
 }
 
-/// What was published: (key, whether it is empty, when), by offset. No key is key 0.
+/// The (key, is tombstone, timestamp) of each published message, indexed by offset. Key 0 means no key.
 type Published = Vec<(u8, bool, u64)>;
 
 fn body(offset: u64, bytes: usize) -> Vec<u8> {
@@ -54,7 +59,7 @@ fn publish(driver: &mut Driver, session: SessionId, name: &str, first: u64, keys
     driver.run_step(&Step { fragment, ..step }).0
 }
 
-/// The content of a message; `None` when it is not kept.
+/// The body of a message, or `None` if the message is not retained.
 fn read(driver: &Driver, name: &str, offset: u64) -> Option<Bytes> {
     let slices = driver.state().locate(driver.topic_view(name).id, offset, 1);
     let slice = slices.first()?;
@@ -64,20 +69,21 @@ fn read(driver: &Driver, name: &str, offset: u64) -> Option<Bytes> {
 }
 
 fn compact(driver: &mut Driver) -> bool {
-    let Some(step) = compacted(driver) else { return false };
+    let Some(step) = compaction_proposal(driver) else { return false };
     driver.run_step(&step).0.unwrap();
     driver.check();
     true
 }
 
-/// The last of each key among these offsets.
+/// The last of these offsets for each key.
 fn newest(published: &Published, offsets: impl IntoIterator<Item = u64>) -> BTreeMap<u8, u64> {
     let keyed = offsets.into_iter().map(|offset| (published[usize::try_from(offset).unwrap()].0, offset));
     keyed.filter(|(key, _)| *key > 0).collect()
 }
 
-/// The newest of each key is there, unless it is a tombstone whose time is over; and what is there is what was published.
-fn check_newest(driver: &Driver, name: &str, published: &Published, tombstones_kept: u64) {
+/// Checks that the newest message of each key is retained, unless it is an expired tombstone, and that every retained
+/// message has its original body.
+fn check_newest(driver: &Driver, name: &str, published: &Published, tombstone_retention_ms: u64) {
     for offset in 0..published.len() as u64 {
         if let Some(found) = read(driver, name, offset) {
             assert_eq!(found, body(offset, 20), "message {offset}");
@@ -85,69 +91,70 @@ fn check_newest(driver: &Driver, name: &str, published: &Published, tombstones_k
     }
     for (key, offset) in newest(published, 0..published.len() as u64) {
         let (_, tombstone, at) = published[usize::try_from(offset).unwrap()];
-        let over = tombstone && at + tombstones_kept <= driver.time;
-        assert!(over || read(driver, name, offset).is_some(), "key {key}: message {offset} is gone");
+        let expired = tombstone && at + tombstone_retention_ms <= driver.time;
+        assert!(expired || read(driver, name, offset).is_some(), "key {key}: message {offset} was lost");
     }
 }
 
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     Publish(Vec<(u8, bool)>),
     Compact,
-    /// The leader reads, and proposes later what it has read.
-    Look,
-    Stale,
+    /// The leader prepares a compaction, which `ProposePrepared` proposes later.
+    Prepare,
+    ProposePrepared,
     Purge,
-    Around(Event),
+    Event(Event),
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = Action> {
     let keys = prop::collection::vec((0u8..5, prop::bool::weighted(0.2)), 1..7);
     let pass = prop_oneof![3 => 0u64..4_000, 1 => Just(DAY)];
     prop_oneof![
-        8 => keys.prop_map(Act::Publish),
-        4 => Just(Act::Compact),
-        2 => Just(Act::Look),
-        2 => Just(Act::Stale),
-        1 => Just(Act::Purge),
-        14 => event(pass).prop_map(Act::Around),
+        8 => keys.prop_map(Action::Publish),
+        4 => Just(Action::Compact),
+        2 => Just(Action::Prepare),
+        2 => Just(Action::ProposePrepared),
+        1 => Just(Action::Purge),
+        14 => any_event(pass).prop_map(Action::Event),
     ]
 }
 
-/// Whatever is settled, compacted late, read from the beginning, dead-lettered or passed on meanwhile.
-fn check_acts(acts: Vec<Act>, age: Option<u64>, transitions_max: u32) {
+/// Runs the actions and checks the newest messages after each. The topic has a subscription that dead-letters, and
+/// forwards to a second compacted topic.
+fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
     let mut driver = Driver::with_limits(SHARD, Limits { transitions_max, ..Limits::default() });
     let session = driver.hello(1, 1);
-    driver.done(session, create_topic("t", keeps(age)));
-    driver.done(session, create_topic("copy", keeps(None)));
-    driver.done(
+    driver.run_ok(session, create_topic("t", compacted_config(age)));
+    driver.run_ok(session, create_topic("copy", compacted_config(None)));
+    driver.run_ok(
         session,
         create_topic("dead", TopicConfig { retention_bytes: Some(200), ..TopicConfig::default() }),
     );
     let filters = vec![common::selector("#").filter];
-    driver.done(session, Op::BindTopic { from: topic("t"), to: topic("copy"), filters });
+    driver.run_ok(session, Op::BindTopic { from: topic("t"), to: topic("copy"), filters });
     let config =
         SubscriptionConfig { dead_letter_topic: Some(topic("dead")), ..SubscriptionConfig::default() };
-    driver.done(session, create_subscription("s", config));
-    driver.done(session, common::bind("t", "s", "#"));
+    driver.run_ok(session, create_subscription("s", config));
+    driver.run_ok(session, common::bind("t", "s", "#"));
     let (consumer, _) = driver.attach(session, 1, "s", 7);
-    let (mut published, mut looked) = (Published::new(), None);
-    for act in acts {
-        match act {
-            Act::Publish(keys) => {
+    let (mut published, mut prepared) = (Published::new(), None);
+    for action in actions {
+        match action {
+            Action::Publish(keys) => {
                 let first = published.len() as u64;
                 publish(&mut driver, session, "t", first, &keys).unwrap();
                 published.extend(keys.iter().map(|(key, empty)| (*key, *empty && *key > 0, driver.time)));
             }
-            Act::Compact => drop(compact(&mut driver)),
-            Act::Look => looked = compacted(&driver),
-            Act::Stale => {
-                if let Some(step) = &looked {
+            Action::Compact => drop(compact(&mut driver)),
+            Action::Prepare => prepared = compaction_proposal(&driver),
+            Action::ProposePrepared => {
+                if let Some(step) = &prepared {
                     driver.run_step(step).0.unwrap();
                 }
             }
-            Act::Purge => drop(driver.run(session, Op::Purge { subscription: sub("s") })),
-            Act::Around(event) => happen(&mut driver, consumer, &event),
+            Action::Purge => drop(driver.run(session, Op::Purge { subscription: sub("s") })),
+            Action::Event(event) => apply_event(&mut driver, consumer, &event),
         }
         driver.check();
         check_newest(&driver, "t", &published, age.unwrap_or(DAY));
@@ -156,52 +163,56 @@ fn check_acts(acts: Vec<Act>, age: Option<u64>, transitions_max: u32) {
     check_late_reader(&mut driver, session, &published);
 }
 
-/// Long after all is settled but what somebody holds, what begins with everything gets, in order, what leaves it with the newest of each
-/// key and with none that is deleted.
+/// Purges all subscriptions, waits until tombstones can expire, and reads the topic from the start. The reader must
+/// receive messages in order, and end up with the newest value of each key and without deleted keys.
 fn check_late_reader(driver: &mut Driver, session: SessionId, published: &Published) {
     let names: Vec<_> = driver.state().subscriptions().iter().map(|s| s.name.clone()).collect();
     for subscription in names {
-        driver.done(session, Op::Purge { subscription });
+        driver.run_ok(session, Op::Purge { subscription });
     }
-    driver.pass(DAY);
-    driver.subscribe_late(session, "t", "all", 0);
-    driver.pass(0);
+    driver.advance(DAY);
+    driver.subscribe_from(session, "t", "all", 0);
+    driver.advance(0);
     let (reader, effects) = driver.attach(session, 9, "all", 10_000);
     let got: Vec<u64> =
         common::delivered(&effects, reader).iter().flat_map(|r| r.offset..r.offset + r.count).collect();
     assert!(got.is_sorted());
-    let left = |mut newest: BTreeMap<u8, u64>| {
+    let without_tombstones = |mut newest: BTreeMap<u8, u64>| {
         newest.retain(|_, offset| !published[usize::try_from(*offset).unwrap()].1);
         newest
     };
     let all = newest(published, 0..published.len() as u64);
-    assert_eq!(left(newest(published, got.iter().copied())), left(all), "of what came: {got:?}");
+    assert_eq!(
+        without_tombstones(newest(published, got.iter().copied())),
+        without_tombstones(all),
+        "delivered offsets: {got:?}"
+    );
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(1_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn at_any_time_the_newest_message_of_each_key_is_there_with_its_content(
-        acts in prop::collection::vec(act(), 1..60), age in prop::option::of(500u64..5_000), transitions_max in prop_oneof![Just(10_000u32), 3u32..9],
+    fn newest_message_of_each_key_is_always_retained(
+        actions in prop::collection::vec(any_action(), 1..60), age in prop::option::of(500u64..5_000), transitions_max in prop_oneof![Just(10_000u32), 3u32..9],
     ) {
-        check_acts(acts, age, transitions_max);
+        check_actions(actions, age, transitions_max);
     }
 }
 
 #[test]
-fn a_key_stays_deleted_when_of_two_tombstones_the_later_one_goes_first() {
-    // The first one's time is over before the second comes, but its block stays for key 2.
-    let acts = vec![
-        Act::Publish(vec![(1, true), (2, false)]),
-        Act::Around(Event::Pass(808)),
-        Act::Publish(vec![(1, true)]),
-        Act::Around(Event::Settle(1, 0, Verdict::Ack)),
+fn key_stays_deleted_when_the_later_of_two_tombstones_is_removed_first() {
+    // The first tombstone expires before the second is published, but key 2 keeps its block alive.
+    let actions = vec![
+        Action::Publish(vec![(1, true), (2, false)]),
+        Action::Event(Event::AdvanceTime(808)),
+        Action::Publish(vec![(1, true)]),
+        Action::Event(Event::Settle(1, 0, Verdict::Ack)),
     ];
-    check_acts(acts, Some(500), 10_000);
+    check_actions(actions, Some(500), 10_000);
 }
 
-/// Publishes to a topic that nobody subscribes to.
+/// Publishes to a compacted topic without subscriptions.
 struct Writer {
     driver: Driver,
     session: SessionId,
@@ -212,11 +223,11 @@ impl Writer {
     fn new(limits: Limits) -> Self {
         let mut driver = Driver::with_limits(SHARD, limits);
         let session = driver.hello(1, 1);
-        driver.done(session, create_topic("t", keeps(None)));
+        driver.run_ok(session, create_topic("t", compacted_config(None)));
         Self { driver, session, next: 0 }
     }
 
-    /// Messages with these keys, in one entry.
+    /// Publishes one message per key, all in one entry.
     fn write(&mut self, keys: impl Iterator<Item = u64>) -> Reply {
         let runs: Vec<PublishRun> = keys
             .map(|key| PublishRun {
@@ -243,7 +254,7 @@ impl Writer {
         reply
     }
 
-    /// Bytes of the entries that are kept.
+    /// Total size in bytes of the live blocks.
     fn bytes(&self) -> usize {
         let live = self.driver.machine.live_blocks();
         live.iter().map(|index| self.driver.log[usize::try_from(*index).unwrap()].1.block.len()).sum()
@@ -251,44 +262,48 @@ impl Writer {
 }
 
 #[test]
-fn what_is_kept_of_many_updates_is_bounded_by_the_keys_and_not_by_the_updates() {
+fn retained_size_depends_on_keys_not_on_updates() {
     let mut writer = Writer::new(Limits::default());
     writer.write(1..1_001).unwrap();
-    let begin = writer.bytes();
+    let initial_bytes = writer.bytes();
     let mut compactions = 0;
-    // One key is updated with each entry, a hundred thousand times; of the others each a few times.
+    // Every entry updates one hot key, 100,000 times in total. Each other key is updated a few times.
     for n in 0..10_000u64 {
         let hot = std::iter::repeat_n(0, 10);
         let rare = Some(1 + n % 1_000).filter(|_| n % 3 == 0);
         writer.write(hot.chain(rare)).unwrap();
         if writer.driver.state().compactable_bytes() > 1 << 16 {
-            let step = compacted(&writer.driver).unwrap();
+            let step = compaction_proposal(&writer.driver).unwrap();
             writer.driver.run_step(&step).0.unwrap();
             compactions += 1;
         }
     }
     writer.driver.check();
     assert_eq!(writer.driver.topic_view("t").keys, 1_001);
-    assert!(writer.bytes() < 2 * begin + (1 << 16) + 4_096, "{} of {begin} bytes", writer.bytes());
+    assert!(
+        writer.bytes() < 2 * initial_bytes + (1 << 16) + 4_096,
+        "{} of {initial_bytes} bytes",
+        writer.bytes()
+    );
     assert!(writer.driver.machine.live_blocks().len() < 1_100);
     assert!(writer.driver.topic_view("t").messages < 2_200, "{}", writer.driver.topic_view("t").messages);
-    assert!((2..200).contains(&compactions), "{compactions}: what is written anew is worth it");
+    assert!((2..200).contains(&compactions), "unexpected number of compactions: {compactions}");
     assert_eq!(writer.driver.reloaded().image(), writer.driver.machine.image());
 }
 
 #[test]
-fn beyond_the_limit_of_keys_a_new_one_is_refused_and_old_ones_go_on() {
+fn key_limit_refuses_new_keys_but_accepts_existing_ones() {
     let mut writer = Writer::new(Limits { keys_max: 3, ..Limits::default() });
     writer.write([1, 2, 1].into_iter()).unwrap();
     assert_eq!(common::reason(&writer.write([3, 4].into_iter())), Some(Reason::LimitReached));
-    assert_eq!(writer.driver.topic_view("t").next_offset, 3, "all or nothing");
+    assert_eq!(writer.driver.topic_view("t").next_offset, 3, "a refused publish must store nothing");
     writer.write([3, 2, 1].into_iter()).unwrap();
     assert_eq!(common::reason(&writer.write([4].into_iter())), Some(Reason::LimitReached));
-    // Also on the way from another topic, and for two publishes of one commit together.
+    // The limit also applies to forwarded messages and to commits.
     let Writer { mut driver, session, .. } = writer;
-    driver.topic(session, "from");
+    driver.create_topic(session, "from");
     let filters = vec![common::selector("#").filter];
-    driver.done(session, Op::BindTopic { from: topic("from"), to: topic("t"), filters });
+    driver.run_ok(session, Op::BindTopic { from: topic("from"), to: topic("t"), filters });
     let part = |name: &str, key: u64| {
         let options = MessageOptions { key: KeyHash::of(&key.to_le_bytes()), ..MessageOptions::default() };
         common::publish_with(name, &[("a", 1, options)])
@@ -300,7 +315,7 @@ fn beyond_the_limit_of_keys_a_new_one_is_refused_and_old_ones_go_on() {
         assert_eq!(common::reason(&reply), refused.then_some(Reason::LimitReached), "{reply:?}");
         driver.check();
     }
-    // A deleted key makes room when its tombstone is gone.
+    // A deleted key stops counting towards the limit when its tombstone is removed.
     let options = MessageOptions {
         key: KeyHash::of(&3u64.to_le_bytes()),
         tombstone: true,
@@ -309,9 +324,9 @@ fn beyond_the_limit_of_keys_a_new_one_is_refused_and_old_ones_go_on() {
     let (publish, fragment) = common::publish_with("t", &[("a", 1, options)]);
     let step = driver.step(session, Op::Publish(publish));
     driver.run_step(&Step { fragment, ..step }).0.unwrap();
-    // The tombstone waits until no block holds an older message of a key.
+    // The tombstone is retained until no block contains a superseded message.
     while compact(&mut driver) {}
-    driver.pass(DAY);
+    driver.advance(DAY);
     assert_eq!(driver.topic_view("t").keys, 2);
     let (publish, fragment) = part("from", 4);
     let step = driver.step(session, Op::Publish(publish));
@@ -320,31 +335,34 @@ fn beyond_the_limit_of_keys_a_new_one_is_refused_and_old_ones_go_on() {
 }
 
 #[test]
-fn keys_are_forgotten_in_bounded_steps_when_a_topic_is_compacted_no_more() {
+fn keys_are_removed_in_bounded_steps_after_compaction_is_disabled() {
     let mut writer = Writer::new(Limits { transitions_max: 10, ..Limits::default() });
     for first in 0..10 {
         writer.write(first * 10..first * 10 + 10).unwrap();
     }
     let Writer { mut driver, session, .. } = writer;
-    driver.done(session, common::configure_topic(topic("t"), TopicConfig::default()));
+    driver.run_ok(session, common::configure_topic(topic("t"), TopicConfig::default()));
     driver.check();
     assert_eq!(driver.topic_view("t").keys, 90);
-    driver.done(session, common::configure_topic(topic("t"), keeps(None)));
-    driver.pass(0);
-    assert_eq!(driver.topic_view("t").keys, 90, "what it still knew stays when it is compacted again");
-    driver.done(session, Op::DeleteTopic { topic: topic("t") });
-    driver.pass(0);
+    driver.run_ok(session, common::configure_topic(topic("t"), compacted_config(None)));
+    driver.advance(0);
+    assert_eq!(driver.topic_view("t").keys, 90, "re-enabling compaction keeps the remaining keys");
+    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
+    driver.advance(0);
     driver.check();
     assert_eq!(driver.machine.live_blocks(), [] as [u64; 0]);
     assert!(driver.machine.next_due().is_none_or(|at| at > Millis::new(driver.time)));
 }
 
 #[test]
-fn tombstones_that_wait_leave_room_for_new_keys() {
+fn delayed_tombstones_leave_room_for_new_keys() {
     let mut driver = Driver::with_limits(SHARD, Limits::default());
     let session = driver.hello(1, 1);
-    // All blocks are kept, by their size: the first one stays stale.
-    driver.done(session, create_topic("t", TopicConfig { retention_bytes: Some(1 << 40), ..keeps(None) }));
+    // Retention by size keeps all blocks, including the first, whose superseded message delays the tombstones.
+    driver.run_ok(
+        session,
+        create_topic("t", TopicConfig { retention_bytes: Some(1 << 40), ..compacted_config(None) }),
+    );
     let mut write = |keys: std::ops::Range<u64>, tombstone| {
         let run = |key: u64| {
             let key = KeyHash::of(&key.to_le_bytes());
@@ -357,6 +375,6 @@ fn tombstones_that_wait_leave_room_for_new_keys() {
     write(0..1, false);
     (0..11).for_each(|n| write(n * 10_000..(n + 1) * 10_000, true));
     assert_eq!(driver.topic_view("t").keys, 110_000);
-    driver.pass(DAY);
+    driver.advance(DAY);
     assert_eq!(driver.topic_view("t").keys, 100_000);
 }

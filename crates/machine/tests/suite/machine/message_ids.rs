@@ -1,12 +1,12 @@
-//! What a topic remembers of message ids is bounded, and is forgotten in bounded steps.
+//! Tests of deduplication by message id: a topic remembers a bounded number of ids, and expires them in bounded steps.
 
 use crate::common::{self, Driver, SHARD, create_topic, publish_with, topic};
 use quorate_machine::{Answer, KeyHash, MessageOptions, Op, Reply, TopicConfig};
 use quorate_types::{Limits, Reason, SessionId};
 use std::time::Duration;
 
-fn remembers(window_ms: u64) -> TopicConfig {
-    // What nothing stores is not remembered.
+fn config_with_window(window_ms: u64) -> TopicConfig {
+    // The id of a discarded message is not remembered, so the topic needs retention.
     let retention_bytes = Some(u64::MAX);
     let message_id_window = Some(Duration::from_millis(window_ms));
     TopicConfig { message_id_window, retention_bytes, ..TopicConfig::default() }
@@ -27,10 +27,10 @@ fn is_new(reply: &Reply) -> bool {
 }
 
 #[test]
-fn beyond_the_limit_an_id_is_refused_and_never_stored_without_its_promise() {
+fn publish_beyond_the_id_limit_is_refused() {
     let mut driver = Driver::with_limits(SHARD, Limits { message_ids_max: 3, ..Limits::default() });
     let session = driver.hello(1, 1);
-    driver.done(session, create_topic("t", remembers(1_000)));
+    driver.run_ok(session, create_topic("t", config_with_window(1_000)));
     for id in 0..3 {
         assert!(is_new(&publish(&mut driver, session, id)));
         driver.time += 100;
@@ -39,7 +39,7 @@ fn beyond_the_limit_an_id_is_refused_and_never_stored_without_its_promise() {
     assert_eq!(common::reason(&reply), Some(Reason::LimitReached));
     assert_eq!(driver.topic_view("t").next_offset, 3);
     assert!(matches!(publish(&mut driver, session, 0), Ok(Answer::Published { duplicate: true, .. })));
-    // Two in one commit, and there is room for one.
+    // A commit with two new ids is refused when there is room for only one.
     driver.time += 700;
     let part = |id: u64| {
         let message_id = KeyHash::of(&id.to_le_bytes());
@@ -56,31 +56,31 @@ fn beyond_the_limit_an_id_is_refused_and_never_stored_without_its_promise() {
 }
 
 #[test]
-fn ids_are_forgotten_in_bounded_steps_and_are_unknown_before_that() {
+fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
     let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 10, ..Limits::default() });
     let session = driver.hello(1, 1);
-    driver.done(session, create_topic("t", remembers(1_000)));
+    driver.run_ok(session, create_topic("t", config_with_window(1_000)));
     for id in 0..100 {
         assert!(is_new(&publish(&mut driver, session, id)));
     }
     let remembered = |driver: &Driver| driver.topic_view("t").message_ids;
     driver.time += 1_000;
-    drop(driver.lead(Op::Tick));
+    drop(driver.run_leader(Op::Tick));
     driver.check();
     assert_eq!(remembered(&driver), 90);
-    assert!(is_new(&publish(&mut driver, session, 95)), "its time is over, though it is not forgotten yet");
-    assert_eq!(remembered(&driver), 89, "two go for one that comes");
+    assert!(is_new(&publish(&mut driver, session, 95)), "an expired id must not match before its removal");
+    assert_eq!(remembered(&driver), 89, "adding an id removes two expired ids");
     let reloaded = driver.reloaded();
     assert_eq!((reloaded.image(), reloaded.next_due()), (driver.machine.image(), driver.machine.next_due()));
-    // Nothing is known of a topic without a window, nor of one that is deleted, however much is left to forget.
-    driver.done(session, common::configure_topic(topic("t"), TopicConfig::default()));
-    driver.done(session, common::configure_topic(topic("t"), remembers(1_000_000)));
+    // Removing the window or deleting the topic invalidates all ids at once, even those that are not yet removed.
+    driver.run_ok(session, common::configure_topic(topic("t"), TopicConfig::default()));
+    driver.run_ok(session, common::configure_topic(topic("t"), config_with_window(1_000_000)));
     assert!(remembered(&driver) > 10);
     assert!(is_new(&publish(&mut driver, session, 95)));
-    driver.done(session, Op::DeleteTopic { topic: topic("t") });
-    driver.done(session, create_topic("t", remembers(1_000_000)));
+    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, create_topic("t", config_with_window(1_000_000)));
     assert!(is_new(&publish(&mut driver, session, 95)));
-    driver.pass(0);
+    driver.advance(0);
     driver.check();
     assert_eq!(remembered(&driver), 1);
 }

@@ -1,19 +1,20 @@
-//! What the machine answers and does, capability by capability. One program: each more would compile it once more.
+//! Tests of the state machine's replies and effects, one module per feature.
 
 mod access;
-mod bounds;
 mod compaction;
-mod figures;
-mod gathering;
+mod dead_letters;
+mod events;
+mod forwarding;
+mod large_operations;
 mod membership;
+mod merge_blocks;
 mod message_ids;
 mod namespaces;
-mod onward;
 mod quotas;
-mod restoring;
+mod restore;
 mod rules;
 mod scenarios;
 mod script;
-mod surroundings;
+mod stats;
 mod takeover;
-mod work;
+mod work_limits;

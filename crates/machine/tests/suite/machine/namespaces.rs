@@ -1,5 +1,7 @@
-//! Deletes and creations of one namespace, in every order, with messages that are late, repeated or lost: what group 0 takes
-//! away is closed and empty, and stays so.
+//! Property tests of concurrent creation and deletion of a namespace, with delayed, duplicated and lost requests.
+//!
+//! A deletion closes every shard and then removes the namespace from the system group. A creation adds the namespace
+//! and then opens every shard. The shards of a removed namespace must be closed and empty, and stay so.
 
 use crate::common::{self, Driver, create_topic, topic};
 use proptest::prelude::*;
@@ -8,52 +10,53 @@ use quorate_machine::{Answer, NamespaceView, Op, Reply, SubscriptionConfig, Subs
 use quorate_types::{GroupId, NamespaceName, ShardPlace};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One thing that happens; numbers are taken modulo what is there.
+/// One step of a test case. Indexes are taken modulo the number of candidates.
 #[derive(Clone, Debug)]
-enum Act {
-    /// Somebody begins to delete the namespace, as group 0 has it or had it some changes ago.
+enum Action {
+    /// A client starts a deletion, based on a view of the namespace that is this many changes old.
     Delete(usize),
-    /// Somebody begins to create it.
+    /// A client starts a creation.
     Create,
-    /// The next message of a delete or a creation arrives, and so does its answer.
-    Step(usize),
-    /// The next message is sent, and whoever sent it hears nothing more and gives up. It may arrive later.
+    /// The next request of a deletion or creation is applied, and the client receives the reply.
+    DeliverNext(usize),
+    /// The client sends its next request, receives no reply and stops. The request may arrive later.
     Lose(usize),
-    /// A message that was sent arrives, perhaps once more.
-    Late(usize),
+    /// An earlier request arrives, possibly for the second time.
+    DeliverLate(usize),
     CreateTopic(usize),
     DeleteTopic(usize),
     CreateSubscription(usize),
     DeleteSubscription(usize),
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = Action> {
     let n = || 0usize..1_000;
     prop_oneof![
-        2 => prop_oneof![3 => Just(0usize), 1 => 0usize..4].prop_map(Act::Delete),
-        2 => Just(Act::Create),
-        12 => n().prop_map(Act::Step),
-        2 => n().prop_map(Act::Lose),
-        3 => n().prop_map(Act::Late),
-        2 => n().prop_map(Act::CreateTopic),
-        2 => n().prop_map(Act::DeleteTopic),
-        1 => n().prop_map(Act::CreateSubscription),
-        1 => n().prop_map(Act::DeleteSubscription),
+        2 => prop_oneof![3 => Just(0usize), 1 => 0usize..4].prop_map(Action::Delete),
+        2 => Just(Action::Create),
+        12 => n().prop_map(Action::DeliverNext),
+        2 => n().prop_map(Action::Lose),
+        3 => n().prop_map(Action::DeliverLate),
+        2 => n().prop_map(Action::CreateTopic),
+        2 => n().prop_map(Action::DeleteTopic),
+        1 => n().prop_map(Action::CreateSubscription),
+        1 => n().prop_map(Action::DeleteSubscription),
     ]
 }
 
-/// Operations still to be sent, in order: each after the answer to the one before.
-type Doing = Vec<(GroupId, Op)>;
+/// The remaining requests of a creation or deletion. Each is sent after the reply to the previous one.
+type Workflow = Vec<(GroupId, Op)>;
 
-struct World {
+struct Cluster {
     system: Driver,
     shards: BTreeMap<GroupId, Driver>,
-    /// The namespace at every time, for those who look at an old view.
+    /// The history of the namespace, for clients with a stale view.
     views: Vec<NamespaceView>,
-    doing: Vec<Doing>,
+    workflows: Vec<Workflow>,
     sent: Vec<(GroupId, Op)>,
-    /// Groups whose namespace group 0 has taken away. They are here still: a node may be slow to hear of it.
-    gone: BTreeSet<GroupId>,
+    /// Groups whose namespace the system group has removed. Their shards still run, as on a node that learns of the
+    /// removal late.
+    removed: BTreeSet<GroupId>,
 }
 
 fn name() -> NamespaceName {
@@ -64,29 +67,30 @@ fn create() -> (GroupId, Op) {
     (GroupId::SYSTEM, Op::CreateNamespace { namespace: name(), shards: 2 })
 }
 
-/// The names that are used here are at home anywhere.
+/// Opens a shard as the only one of its namespace, so that it accepts every topic name.
 fn open(revision: u64) -> Op {
     Op::OpenShard { revision, place: ShardPlace::ONLY }
 }
 
-impl World {
+impl Cluster {
     fn new() -> Self {
-        let (shards, views, doing) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let system = Driver::formed(1);
-        let mut world = Self { system, shards, views, doing, sent: Vec::new(), gone: BTreeSet::new() };
-        world.arrive(&create()).unwrap();
-        world
+        let (shards, views, workflows) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let system = Driver::formed_cluster(1);
+        let mut cluster =
+            Self { system, shards, views, workflows, sent: Vec::new(), removed: BTreeSet::new() };
+        cluster.deliver(&create()).unwrap();
+        cluster
     }
 
-    /// A message arrives.
-    fn arrive(&mut self, (group, op): &(GroupId, Op)) -> Reply {
+    /// Applies a request to its group.
+    fn deliver(&mut self, (group, op): &(GroupId, Op)) -> Reply {
         if *group != GroupId::SYSTEM {
-            return self.shards.get_mut(group).unwrap().lead(op.clone()).0;
+            return self.shards.get_mut(group).unwrap().run_leader(op.clone()).0;
         }
         let before: BTreeSet<GroupId> = self.groups();
-        let reply = self.system.lead(op.clone()).0;
+        let reply = self.system.run_leader(op.clone()).0;
         let after = self.groups();
-        self.gone.extend(before.difference(&after));
+        self.removed.extend(before.difference(&after));
         for group in after {
             self.shards.entry(group).or_insert_with(|| Driver::new(group));
         }
@@ -100,92 +104,93 @@ impl World {
         self.system.machine.system().unwrap().groups().iter().map(|placement| placement.group).collect()
     }
 
-    fn act(&mut self, act: &Act) {
+    fn act(&mut self, perform: &Action) {
         let shard = |pick: &usize, shards: &BTreeMap<GroupId, Driver>| {
             *shards.keys().nth(pick % shards.len()).unwrap()
         };
-        match act {
-            Act::Delete(ago) => {
+        match perform {
+            Action::Delete(ago) => {
                 let view = self.views[self.views.len().saturating_sub(ago + 1)].clone();
                 let revision = view.revision;
                 let delete = Op::DeleteNamespace { namespace: name(), id: view.id, revision };
                 let closes = view.groups.iter().map(|group| (*group, Op::CloseShard { revision }));
-                self.doing.push(closes.chain([(GroupId::SYSTEM, delete)]).collect());
+                self.workflows.push(closes.chain([(GroupId::SYSTEM, delete)]).collect());
             }
-            Act::Create => self.doing.push(vec![create()]),
-            Act::Step(pick) if !self.doing.is_empty() => {
-                let at = pick % self.doing.len();
-                let message = self.doing[at].remove(0);
+            Action::Create => self.workflows.push(vec![create()]),
+            Action::DeliverNext(pick) if !self.workflows.is_empty() => {
+                let at = pick % self.workflows.len();
+                let message = self.workflows[at].remove(0);
                 self.sent.push(message.clone());
-                match self.arrive(&message) {
+                match self.deliver(&message) {
                     Ok(Answer::NamespaceCreated { groups, revision, .. }) => {
-                        self.doing[at].extend(groups.iter().map(|group| (*group, open(revision))));
+                        self.workflows[at].extend(groups.iter().map(|group| (*group, open(revision))));
                     }
                     Ok(_) => {}
                     Err(_) => {
-                        // What one shard refuses is taken back on those before it.
-                        let keep = match (message.1, self.doing[at].pop()) {
+                        // When a shard refuses to close, the client keeps the namespace, which reopens the shards
+                        // before it.
+                        let keep = match (message.1, self.workflows[at].pop()) {
                             (
                                 Op::CloseShard { .. },
                                 Some((system, Op::DeleteNamespace { namespace, id, .. })),
-                            ) => Some((system, Op::KeepNamespace { namespace, id })),
+                            ) => Some((system, Op::CancelNamespaceDeletion { namespace, id })),
                             _ => None,
                         };
-                        self.doing[at] = keep.into_iter().collect();
+                        self.workflows[at] = keep.into_iter().collect();
                     }
                 }
-                self.doing.retain(|doing| !doing.is_empty());
+                self.workflows.retain(|workflows| !workflows.is_empty());
             }
-            Act::Lose(pick) if !self.doing.is_empty() => {
-                let lost = self.doing.swap_remove(pick % self.doing.len()).remove(0);
+            Action::Lose(pick) if !self.workflows.is_empty() => {
+                let lost = self.workflows.swap_remove(pick % self.workflows.len()).remove(0);
                 self.sent.push(lost);
             }
-            Act::Late(pick) if !self.sent.is_empty() => {
+            Action::DeliverLate(pick) if !self.sent.is_empty() => {
                 let message = self.sent[pick % self.sent.len()].clone();
-                drop(self.arrive(&message));
+                drop(self.deliver(&message));
             }
-            Act::Step(_) | Act::Lose(_) | Act::Late(_) => {}
-            Act::CreateTopic(pick) => {
+            Action::DeliverNext(_) | Action::Lose(_) | Action::DeliverLate(_) => {}
+            Action::CreateTopic(pick) => {
                 let group = shard(pick, &self.shards);
-                drop(self.arrive(&(group, create_topic("t", TopicConfig::default()))));
+                drop(self.deliver(&(group, create_topic("t", TopicConfig::default()))));
             }
-            Act::DeleteTopic(pick) => {
+            Action::DeleteTopic(pick) => {
                 let group = shard(pick, &self.shards);
-                drop(self.arrive(&(group, Op::DeleteTopic { topic: topic("t") })));
+                drop(self.deliver(&(group, Op::DeleteTopic { topic: topic("t") })));
             }
-            Act::CreateSubscription(pick) => {
+            Action::CreateSubscription(pick) => {
                 let (subscription, config) = (common::sub("s"), SubscriptionConfig::default());
                 let group = shard(pick, &self.shards);
                 drop(
-                    self.arrive(&(
+                    self.deliver(&(
                         group,
                         Op::CreateSubscription { subscription, config, create_topic: false },
                     )),
                 );
             }
-            Act::DeleteSubscription(pick) => {
+            Action::DeleteSubscription(pick) => {
                 let group = shard(pick, &self.shards);
-                drop(self.arrive(&(group, Op::DeleteSubscription { subscription: common::sub("s") })));
+                drop(self.deliver(&(group, Op::DeleteSubscription { subscription: common::sub("s") })));
             }
         }
     }
 
     fn check(&self) {
-        for group in &self.gone {
+        for group in &self.removed {
             let shard = self.shards[group].state();
-            assert!(shard.is_closed(), "group {group} was taken away and is open");
+            assert!(shard.is_closed(), "group {group} was removed but is open");
             let subscriptions: Vec<SubscriptionView> = shard.subscriptions();
             assert!(shard.topics().is_empty() && subscriptions.is_empty(), "group {group} was not empty");
         }
         self.shards.values().for_each(Driver::check);
     }
 
-    /// Does something to its end, with nobody else about.
-    fn finish(&mut self, begin: &Act) {
-        self.doing.clear();
+    /// Runs a creation or deletion to completion, without concurrent clients.
+    fn finish(&mut self, begin: &Action) {
+        self.workflows.clear();
         self.act(begin);
-        while !self.doing.is_empty() {
-            self.act(&Act::Step(0));
+        while !self.workflows.is_empty() {
+            self.act(&Action::DeliverNext(0));
         }
     }
 }
@@ -194,29 +199,29 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(4_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_namespace_that_is_taken_away_is_closed_and_empty_for_ever(acts in prop::collection::vec(act(), 1..80)) {
-        let mut world = World::new();
-        for act in &acts {
-            world.act(act);
-            world.check();
+    fn shards_of_a_deleted_namespace_stay_closed_and_empty(actions in prop::collection::vec(any_action(), 1..80)) {
+        let mut cluster = Cluster::new();
+        for act in &actions {
+            cluster.act(act);
+            cluster.check();
         }
     }
 
-    /// Whatever was left undone: created again, everything in it is open; emptied and deleted again, it is gone.
+    /// After any interrupted work, a creation opens all shards, and a deletion of the emptied namespace removes them.
     #[test]
-    fn what_was_given_up_halfway_can_be_created_and_deleted_again(acts in prop::collection::vec(act(), 1..40)) {
-        let mut world = World::new();
-        acts.iter().for_each(|act| world.act(act));
-        world.finish(&Act::Create);
-        let groups: Vec<GroupId> = world.views.last().unwrap().groups.clone();
+    fn namespace_can_be_created_and_deleted_after_interrupted_attempts(actions in prop::collection::vec(any_action(), 1..40)) {
+        let mut cluster = Cluster::new();
+        actions.iter().for_each(|act| cluster.act(act));
+        cluster.finish(&Action::Create);
+        let groups: Vec<GroupId> = cluster.views.last().unwrap().groups.clone();
         for group in &groups {
-            prop_assert!(!world.shards[group].state().is_closed());
+            prop_assert!(!cluster.shards[group].state().is_closed());
             for op in [Op::DeleteTopic { topic: topic("t") }, Op::DeleteSubscription { subscription: common::sub("s") }] {
-                drop(world.arrive(&(*group, op)));
+                drop(cluster.deliver(&(*group, op)));
             }
         }
-        world.finish(&Act::Delete(0));
-        prop_assert!(groups.iter().all(|group| world.gone.contains(group)));
-        world.check();
+        cluster.finish(&Action::Delete(0));
+        prop_assert!(groups.iter().all(|group| cluster.removed.contains(group)));
+        cluster.check();
     }
 }

@@ -1,6 +1,7 @@
-//! The rules of DESIGN §2 that the machine can show, one test per rule, named after it.
+//! Tests of Quorate's core guarantees, as far as the state machine provides them. A test named `rule_N_…` checks rule N
+//! of `ARCHITECTURE.md`.
 
-use crate::common::{self, Driver, Step, bind, delivered, opened, positions, reason, sub, topic};
+use crate::common::{self, Driver, Step, bind, delivered, opened_session, positions, reason, sub, topic};
 use quorate_machine::{
     Answer, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin, Reply, SettleResult,
     Settlement, SubscriptionConfig, TopicConfig, Verdict,
@@ -8,20 +9,20 @@ use quorate_machine::{
 use quorate_types::{BootId, ConsumerId, Limits, LogId, Millis, NodeId, Reason, SessionId};
 use std::time::Duration;
 
-/// A topic `t` with a subscription `s` bound to everything.
-fn plain() -> (Driver, SessionId) {
+/// Creates a topic `t` and a subscription `s` that selects all its messages.
+fn setup() -> (Driver, SessionId) {
     let (mut driver, session) = Driver::shard();
-    driver.topic(session, "t");
-    driver.bound(session, "s", "t", "#");
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "#");
     (driver, session)
 }
 
 #[test]
-fn rule_1_what_was_published_reaches_every_matching_subscription_once() {
-    let (mut driver, session) = plain();
-    driver.bound(session, "packed", "t", "orders.*.packed");
-    driver.done(session, bind("t", "packed", "orders.#"));
-    driver.bound(session, "other", "t", "invoices.#");
+fn rule_1_message_reaches_every_matching_subscription_once() {
+    let (mut driver, session) = setup();
+    driver.subscribe(session, "packed", "t", "orders.*.packed");
+    driver.run_ok(session, bind("t", "packed", "orders.#"));
+    driver.subscribe(session, "other", "t", "invoices.#");
     let (reply, _) =
         driver.try_publish(session, "t", &[("orders.7.packed", 2), ("stock", 1), ("orders.8.packed", 1)]);
     let log_id = driver.machine.applied().unwrap();
@@ -36,34 +37,34 @@ fn rule_1_what_was_published_reaches_every_matching_subscription_once() {
             discarded: Vec::new()
         })
     );
-    assert_eq!(driver.subscription("s").ledger.routed, 4);
-    assert_eq!(driver.subscription("packed").ledger.routed, 3, "two matching bindings are one delivery");
-    assert_eq!(driver.subscription("other").ledger.routed, 0);
+    assert_eq!(driver.subscription("s").counters.routed, 4);
+    assert_eq!(driver.subscription("packed").counters.routed, 3, "two matching bindings are one delivery");
+    assert_eq!(driver.subscription("other").counters.routed, 0);
     driver.check();
 }
 
 #[test]
-fn rule_2_an_acked_message_is_never_delivered_again() {
-    let (mut driver, session) = plain();
+fn rule_2_acked_message_is_never_redelivered() {
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     driver.publish(session, "t", &[("a", 4)]);
     let (result, _) = driver.settle(consumer, 1, 2, 1, Verdict::Ack);
     assert_eq!(result, SettleResult { settled: 2, stale: 0 });
     let (result, _) = driver.settle(consumer, 0, 3, 1, Verdict::Nack);
     assert_eq!(result, SettleResult { settled: 2, stale: 2 }, "a nack after the ack does not undo it");
-    driver.done(session, Op::Detach { consumer, written: 8 });
+    driver.run_ok(session, Op::Detach { consumer, written: 8 });
     let (second, effects) = driver.attach(session, 2, "s", 10);
     assert_eq!(positions(&effects, second), [(0, 3), (3, 3)]);
     driver.settle(second, 0, 3, 3, Verdict::Ack);
-    let late = driver.pass(3_600_000);
+    let late = driver.advance(3_600_000);
     assert!(late.iter().all(|e| !matches!(e, Effect::Deliver(_))));
-    assert_eq!(driver.subscription("s").ledger.acked, 4);
+    assert_eq!(driver.subscription("s").counters.acked, 4);
     driver.check();
 }
 
 #[test]
 fn rule_3_a_message_is_leased_to_one_consumer_at_a_time() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let (first, _) = driver.attach(session, 1, "s", 10);
     let (second, _) = driver.attach(session, 2, "s", 10);
     let effects = driver.publish(session, "t", &[("a", 10)]);
@@ -77,7 +78,7 @@ fn rule_3_a_message_is_leased_to_one_consumer_at_a_time() {
 
 #[test]
 fn rule_3_a_settle_with_a_stale_lease_is_refused() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let (first, _) = driver.attach(session, 1, "s", 1);
     let (second, _) = driver.attach(session, 2, "s", 1);
     driver.publish(session, "t", &[("a", 2)]);
@@ -86,8 +87,8 @@ fn rule_3_a_settle_with_a_stale_lease_is_refused() {
     assert_eq!(driver.settle(first, 0, 0, 2, Verdict::Ack).0, stale, "an attempt that was not made");
     driver.settle(first, 0, 0, 1, Verdict::Nack);
     assert_eq!(driver.state().leases_of(first)[0].attempt, 2);
-    assert_eq!(driver.settle(first, 0, 0, 1, Verdict::Ack).0, stale, "an attempt that is over");
-    assert_eq!(driver.subscription("s").ledger.acked, 0);
+    assert_eq!(driver.settle(first, 0, 0, 1, Verdict::Ack).0, stale, "an earlier attempt");
+    assert_eq!(driver.subscription("s").counters.acked, 0);
     let everything = driver.settle(first, 0, u64::MAX, 2, Verdict::Ack).0;
     assert_eq!((everything.settled, everything.stale), (1, u64::MAX - 1));
     driver.check();
@@ -95,7 +96,7 @@ fn rule_3_a_settle_with_a_stale_lease_is_refused() {
 
 #[test]
 fn rule_3_a_settle_under_another_session_is_refused() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let other = driver.hello(2, 1);
     let (consumer, _) = driver.attach(session, 1, "s", 1);
     driver.publish(session, "t", &[("a", 1)]);
@@ -107,38 +108,38 @@ fn rule_3_a_settle_under_another_session_is_refused() {
     ] {
         assert_eq!(reason(&driver.run(other, op).0), Some(Reason::ConsumerNotFound));
     }
-    let unnumbered = driver.lead(Op::Settle { consumer, settlements }).0;
+    let unnumbered = driver.run_leader(Op::Settle { consumer, settlements }).0;
     assert!(unnumbered.is_err());
-    assert_eq!(driver.subscription("s").ledger.leased, 1);
+    assert_eq!(driver.subscription("s").counters.leased, 1);
     driver.check();
 }
 
 #[test]
-fn rule_3_a_lease_that_timed_out_goes_to_another_consumer_and_its_settle_is_stale() {
+fn rule_3_expired_lease_is_redelivered_and_its_settle_is_stale() {
     let (mut driver, session) = Driver::shard();
-    driver.topic(session, "t");
+    driver.create_topic(session, "t");
     let config = SubscriptionConfig { lease_timeout: Duration::from_secs(5), ..common::without_backoff() };
-    driver.done(session, common::create_subscription("s", config));
-    driver.done(session, bind("t", "s", "#"));
+    driver.run_ok(session, common::create_subscription("s", config));
+    driver.run_ok(session, bind("t", "s", "#"));
     let (slow, _) = driver.attach(session, 1, "s", 1);
     driver.publish(session, "t", &[("a", 1)]);
     let (other, _) = driver.attach(session, 2, "s", 1);
     assert_eq!(driver.machine.next_due(), Some(Millis::new(driver.time + 5_000)));
-    assert!(driver.pass(4_999).is_empty());
-    let effects = driver.pass(1);
+    assert!(driver.advance(4_999).is_empty());
+    let effects = driver.advance(1);
     assert_eq!(positions(&effects, other), [(0, 2)]);
     assert_eq!(driver.settle(slow, 0, 0, 1, Verdict::Ack).0, SettleResult { settled: 0, stale: 1 });
     driver.check();
 }
 
 #[test]
-fn rule_3_of_a_run_that_was_granted_only_what_is_still_leased_in_that_attempt_is_held() {
-    let (mut driver, session) = plain();
+fn rule_3_granted_run_is_held_only_while_leased_in_that_attempt() {
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     let effects = driver.publish(session, "t", &[("a", 10)]);
     let [run] = delivered(&effects, consumer)[..] else { panic!("{effects:?}") };
     let held = |driver: &Driver, run| {
-        let held = driver.state().held(consumer, &run).into_iter();
+        let held = driver.state().still_leased(consumer, &run).into_iter();
         held.map(|r| (r.position, r.offset, r.count, r.granted_before)).collect::<Vec<_>>()
     };
     assert_eq!(held(&driver, run), [(0, 0, 10, 0)]);
@@ -147,37 +148,37 @@ fn rule_3_of_a_run_that_was_granted_only_what_is_still_leased_in_that_attempt_is
     let part = LeaseRun { position: 1, offset: 1, count: 4, granted_before: 1, ..run };
     assert_eq!(held(&driver, part), [(1, 1, 1, 1), (4, 4, 1, 4)]);
     let again = driver.settle(consumer, 0, 9, 1, Verdict::Nack).1;
-    assert_eq!(held(&driver, run), [], "each was granted anew");
+    assert_eq!(held(&driver, run), [], "the messages are now leased in a new attempt");
     let [run, _] = delivered(&again, consumer)[..] else { panic!("{again:?}") };
     assert_eq!((run.count, run.attempt), (2, 2));
     assert_eq!(held(&driver, run), [(0, 0, 2, 10)]);
-    driver.done(session, Op::Detach { consumer, written: 0 });
+    driver.run_ok(session, Op::Detach { consumer, written: 0 });
     assert_eq!(held(&driver, run), []);
     driver.check();
 }
 
 #[test]
-fn rule_4_a_change_of_leader_alone_redelivers_nothing() {
-    let (mut driver, session) = plain();
+fn rule_4_leader_change_redelivers_nothing() {
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 5);
     driver.publish(session, "t", &[("a", 5)]);
     let held = driver.state().leases_of(consumer);
     driver.term += 1;
-    let (reply, effects) = driver.lead(Op::Tick);
+    let (reply, effects) = driver.run_leader(Op::Tick);
     assert_eq!((reply, effects), (Ok(Answer::Done), vec![]));
     assert_eq!(driver.state().leases_of(consumer), held);
-    assert_eq!(driver.reloaded().shard().unwrap().leases_of(consumer), held, "nor does a restart");
+    assert_eq!(driver.reloaded().shard().unwrap().leases_of(consumer), held, "leases survive a restart");
     driver.check();
 }
 
 #[test]
-fn rule_5_a_returned_message_keeps_its_place_before_later_ones() {
-    let (mut driver, session) = plain();
+fn rule_5_requeued_message_is_delivered_before_later_ones() {
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 3);
     driver.publish(session, "t", &[("a", 9)]);
     let (_, effects) = driver.settle(consumer, 1, 1, 1, Verdict::Nack);
-    assert_eq!(positions(&effects, consumer), [(1, 2)], "the returned one comes first");
-    driver.done(session, Op::Detach { consumer, written: 4 });
+    assert_eq!(positions(&effects, consumer), [(1, 2)], "the requeued message is delivered first");
+    driver.run_ok(session, Op::Detach { consumer, written: 4 });
     let (next, effects) = driver.attach(session, 2, "s", 9);
     let order: Vec<u64> = positions(&effects, next).iter().map(|(p, _)| *p).collect();
     assert_eq!(order, (0..9).collect::<Vec<_>>());
@@ -186,7 +187,7 @@ fn rule_5_a_returned_message_keeps_its_place_before_later_ones() {
 
 #[test]
 fn rule_6_the_same_log_gives_the_same_bytes() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 5);
     driver.publish(session, "t", &[("a", 9)]);
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
@@ -200,9 +201,9 @@ fn rule_6_the_same_log_gives_the_same_bytes() {
 }
 
 #[test]
-fn rule_6_the_chain_tells_entries_apart_that_are_answered_alike() {
+fn rule_6_hash_distinguishes_entries_with_equal_replies() {
     let logs = ["a", "b"].map(|subject| {
-        let (mut driver, session) = plain();
+        let (mut driver, session) = setup();
         driver.publish(session, "t", &[(subject, 1)]);
         driver.machine.hash()
     });
@@ -211,7 +212,7 @@ fn rule_6_the_chain_tells_entries_apart_that_are_answered_alike() {
 
 #[test]
 fn rule_7_an_entry_carries_settles_and_publishes_together() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 1);
     driver.publish(session, "t", &[("a", 1)]);
     let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack }];
@@ -220,40 +221,37 @@ fn rule_7_an_entry_carries_settles_and_publishes_together() {
     let applied = driver.apply(&[settle, publish]);
     assert!(applied.replies.iter().all(Result::is_ok));
     assert_eq!(positions(&applied.effects, consumer), [(1, 1)]);
-    assert_eq!(driver.subscription("s").ledger.acked, 1);
+    assert_eq!(driver.subscription("s").counters.acked, 1);
     driver.check();
 }
 
 #[test]
-fn rule_8_a_repeat_gets_the_first_answer_and_changes_nothing() {
-    let (mut driver, session) = plain();
+fn rule_8_retry_gets_the_original_result_and_changes_nothing() {
+    let (mut driver, session) = setup();
     let step = driver.publish_step(session, "t", &[("a", 3)]);
     let (first, _) = driver.run_step(&step);
     driver.publish(session, "t", &[("b", 1)]);
     let (again, effects) = driver.run_step(&step);
     assert_eq!(again, first);
-    assert!(
-        matches!(effects[..], [Effect::DropBlock { .. }]),
-        "the payloads of a repeat are needed by nobody"
-    );
+    assert!(matches!(effects[..], [Effect::DropBlock { .. }]), "the block of a retry must be dropped");
     assert_eq!(driver.topic_view("t").next_offset, 4);
     driver.check();
 }
 
 #[test]
-fn rule_8_a_refusal_is_an_answer_too() {
+fn rule_8_retry_gets_the_original_refusal() {
     let (mut driver, session) = Driver::shard();
     let step = driver.publish_step(session, "t", &[("a", 1)]);
     let (first, _) = driver.run_step(&step);
     assert_eq!(reason(&first), Some(Reason::TopicNotFound));
-    driver.topic(session, "t");
-    assert_eq!(driver.run_step(&step).0, first, "though the topic is there by now");
+    driver.create_topic(session, "t");
+    assert_eq!(driver.run_step(&step).0, first, "the retry is refused although the topic now exists");
     driver.check();
 }
 
 #[test]
 fn rule_8_a_gap_is_retryable_and_changes_nothing() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let lost = driver.publish_step(session, "t", &[("a", 1)]);
     let early = driver.publish_step(session, "t", &[("b", 1)]);
     let (reply, _) = driver.run_step(&early);
@@ -267,31 +265,33 @@ fn rule_8_a_gap_is_retryable_and_changes_nothing() {
 
 #[test]
 fn rule_8_an_unknown_or_expired_session_is_refused_and_never_recreated() {
-    let (mut driver, session) = plain();
-    let client =
-        opened(&driver.lead(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) }).0);
+    let (mut driver, session) = setup();
+    let client = opened_session(
+        &driver.run_leader(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) }).0,
+    );
     driver.publish(client, "t", &[("a", 1)]);
     let step = driver.publish_step(client, "t", &[("a", 1)]);
-    driver.pass(60_000);
+    driver.advance(60_000);
     assert_eq!(reason(&driver.run_step(&step).0), Some(Reason::SessionNotFound));
     let (reply, _) = driver.try_publish(SessionId::new(999), "t", &[("a", 1)]);
     assert_eq!(reason(&reply), Some(Reason::SessionNotFound));
-    let newer =
-        opened(&driver.lead(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) }).0);
+    let newer = opened_session(
+        &driver.run_leader(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) }).0,
+    );
     assert!(newer > client && newer > session, "ids are not used twice");
     driver.check();
 }
 
 #[test]
-fn rule_8_a_producer_goes_on_after_a_restart_with_what_it_was_answered() {
-    let (mut driver, _) = plain();
-    let (session, _) = produced(&driver.lead(common::open_producer("p", 1, 0)).0);
+fn rule_8_reopened_producer_keeps_its_original_results() {
+    let (mut driver, _) = setup();
+    let (session, _) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);
     let steps: Vec<Step> = (0..3).map(|_| driver.publish_step(session, "t", &[("a", 2)])).collect();
     let first: Vec<_> = steps.iter().map(|step| driver.run_step(step).0).collect();
     for instance in 2..5 {
-        let (session, last) = produced(&driver.lead(common::open_producer("p", instance, 0)).0);
-        assert_eq!(last, 3, "no number is used by opening it");
-        let again: Vec<_> = steps.iter().map(|step| driver.run_step(&under(session, step)).0).collect();
+        let (session, last) = opened_producer(&driver.run_leader(common::open_producer("p", instance, 0)).0);
+        assert_eq!(last, 3, "opening a producer uses no sequence number");
+        let again: Vec<_> = steps.iter().map(|step| driver.run_step(&in_session(session, step)).0).collect();
         assert_eq!(again, first);
         driver.machine = driver.reloaded();
     }
@@ -300,20 +300,20 @@ fn rule_8_a_producer_goes_on_after_a_restart_with_what_it_was_answered() {
 }
 
 #[test]
-fn rule_8_a_repeat_of_a_producer_beyond_the_kept_answers_is_a_duplicate_and_not_stored_again() {
-    let limits = Limits { answers_max: 5, ..Limits::default() };
+fn rule_8_producer_retry_beyond_the_reply_cache_is_refused_as_duplicate() {
+    let limits = Limits { reply_cache_entries_max: 5, ..Limits::default() };
     let mut driver = Driver::with_limits(common::SHARD, limits);
     let node = driver.hello(1, 1);
-    driver.topic(node, "t");
-    let (session, _) = produced(&driver.lead(common::open_producer("p", 1, 0)).0);
+    driver.create_topic(node, "t");
+    let (session, _) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);
     let steps: Vec<Step> = (0..200).map(|_| driver.publish_step(session, "t", &[("a", 1)])).collect();
     let first: Vec<_> = steps.iter().map(|step| driver.run_step(step).0).collect();
-    let (session, last) = produced(&driver.lead(common::open_producer("p", 2, 0)).0);
+    let (session, last) = opened_producer(&driver.run_leader(common::open_producer("p", 2, 0)).0);
     assert_eq!(last, 200);
     driver.machine = driver.reloaded();
     for (step, first) in steps.iter().zip(&first) {
-        let Origin::Session { sequence, .. } = step.envelope.origin else { panic!("numbered") };
-        let (reply, _) = driver.run_step(&under(session, step));
+        let Origin::Session { sequence, .. } = step.envelope.origin else { panic!("no sequence number") };
+        let (reply, _) = driver.run_step(&in_session(session, step));
         match sequence {
             ..=195 => assert_eq!(reason(&reply), Some(Reason::Duplicate)),
             _ => assert_eq!(&reply, first),
@@ -323,32 +323,32 @@ fn rule_8_a_repeat_of_a_producer_beyond_the_kept_answers_is_a_duplicate_and_not_
 }
 
 #[test]
-fn rule_8_a_fenced_producer_stores_nothing_any_more() {
-    let (mut driver, _) = plain();
-    let (former, _) = produced(&driver.lead(common::open_producer("p", 1, 0)).0);
+fn rule_8_fenced_producer_cannot_publish() {
+    let (mut driver, _) = setup();
+    let (former, _) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);
     driver.publish(former, "t", &[("a", 1)]);
-    let under_way = driver.publish_step(former, "t", &[("a", 1)]);
-    let (newest, _) = produced(&driver.lead(common::open_producer("p", 2, 0)).0);
-    let (reply, _) = driver.run_step(&under_way);
+    let in_flight = driver.publish_step(former, "t", &[("a", 1)]);
+    let (newest, _) = opened_producer(&driver.run_leader(common::open_producer("p", 2, 0)).0);
+    let (reply, _) = driver.run_step(&in_flight);
     assert_eq!(reason(&reply), Some(Reason::ProducerFenced));
-    assert!(matches!(driver.run_step(&under(newest, &under_way)).0, Ok(Answer::Published { .. })));
-    assert_eq!(reason(&driver.run_step(&under_way).0), Some(Reason::ProducerFenced));
+    assert!(matches!(driver.run_step(&in_session(newest, &in_flight)).0, Ok(Answer::Published { .. })));
+    assert_eq!(reason(&driver.run_step(&in_flight).0), Some(Reason::ProducerFenced));
     assert_eq!(driver.topic_view("t").next_offset, 2);
 }
 
 #[test]
-fn rule_8_an_expired_producer_is_refused_and_begins_anew_only_when_it_is_opened() {
-    let (mut driver, _) = plain();
-    let (session, _) = produced(&driver.lead(common::open_producer("p", 1, 0)).0);
+fn rule_8_expired_producer_is_refused_until_it_is_reopened() {
+    let (mut driver, _) = setup();
+    let (session, _) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);
     driver.publish(session, "t", &[("a", 1)]);
-    driver.pass(59_999);
+    driver.advance(59_999);
     let steps = [0, 0].map(|_| driver.publish_step(session, "t", &[("a", 1)]));
-    assert!(driver.run_step(&steps[0]).0.is_ok(), "it lives for a minute after its last operation");
-    driver.pass(60_000);
+    assert!(driver.run_step(&steps[0]).0.is_ok(), "a producer expires after a minute of inactivity");
+    driver.advance(60_000);
     for step in &steps {
         assert_eq!(reason(&driver.run_step(step).0), Some(Reason::ProducerExpired));
     }
-    let (_, last) = produced(&driver.lead(common::open_producer("p", 1, 0)).0);
+    let (_, last) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);
     assert_eq!(last, 0);
     assert_eq!(driver.topic_view("t").next_offset, 2);
 }
@@ -359,39 +359,39 @@ fn producers_have_a_limit_of_their_own() {
     let mut driver = Driver::with_limits(common::SHARD, limits);
     let node = driver.hello(1, 1);
     for name in ["p", "q", "p"] {
-        produced(&driver.lead(common::open_producer(name, 0, 0)).0);
+        opened_producer(&driver.run_leader(common::open_producer(name, 0, 0)).0);
     }
-    let reply = driver.lead(common::open_producer("r", 0, 0)).0;
+    let reply = driver.run_leader(common::open_producer("r", 0, 0)).0;
     assert_eq!(reason(&reply), Some(Reason::LimitReached));
-    driver.done(node, Op::DeleteProducer { producer: common::producer("q") });
-    produced(&driver.lead(common::open_producer("r", 0, 0)).0);
+    driver.run_ok(node, Op::DeleteProducer { producer: common::producer("q") });
+    opened_producer(&driver.run_leader(common::open_producer("r", 0, 0)).0);
     driver.check();
 }
 
-/// The session and the newest number of a producer.
-fn produced(reply: &Reply) -> (SessionId, u64) {
+/// The session and the last sequence number in the reply to `OpenProducer`.
+fn opened_producer(reply: &Reply) -> (SessionId, u64) {
     match reply {
-        Ok(Answer::ProducerOpened { session, last, .. }) => (*session, *last),
+        Ok(Answer::ProducerOpened { session, last_sequence, .. }) => (*session, *last_sequence),
         other => panic!("no producer: {other:?}"),
     }
 }
 
-/// The same operation with the same number under another session.
-fn under(session: SessionId, step: &Step) -> Step {
-    let Origin::Session { sequence, .. } = step.envelope.origin else { panic!("not numbered") };
+/// Copies a step to another session, with the same sequence number.
+fn in_session(session: SessionId, step: &Step) -> Step {
+    let Origin::Session { sequence, .. } = step.envelope.origin else { panic!("no sequence number") };
     let origin = Origin::Session { session, sequence };
     Step { envelope: Envelope { origin, ..step.envelope.clone() }, ..step.clone() }
 }
 
 #[test]
-fn rule_8_a_new_boot_ends_the_old_conversation_and_returns_its_leases() {
-    let (mut driver, session) = plain();
+fn rule_8_node_restart_closes_the_old_session_and_requeues_its_leases() {
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 5);
     driver.publish(session, "t", &[("a", 5)]);
-    let stale = Op::Hello { node: NodeId::new(1), boot: BootId::new(0) };
-    assert_eq!(reason(&driver.lead(stale).0), Some(Reason::StaleBoot));
+    let stale = Op::OpenNodeSession { node: NodeId::new(1), boot: BootId::new(0) };
+    assert_eq!(reason(&driver.run_leader(stale).0), Some(Reason::StaleBoot));
     let session = driver.hello(1, 2);
-    assert_eq!(driver.subscription("s").ledger.ready, 5);
+    assert_eq!(driver.subscription("s").counters.ready, 5);
     let (late, _) = driver.run(consumer.session, Op::Detach { consumer, written: 0 });
     assert_eq!(reason(&late), Some(Reason::SessionNotFound));
     let (next, effects) = driver.attach(session, 1, "s", 5);
@@ -400,18 +400,18 @@ fn rule_8_a_new_boot_ends_the_old_conversation_and_returns_its_leases() {
 }
 
 #[test]
-fn rule_9_every_routed_message_is_in_exactly_one_place() {
-    let (mut driver, session) = plain();
+fn rule_9_every_routed_message_is_in_exactly_one_state() {
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 6);
     driver.publish(session, "t", &[("a", 10)]);
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
     driver.settle(consumer, 2, 2, 1, Verdict::Reject);
-    driver.done(session, Op::SetCredit { consumer, credit: 1 });
+    driver.run_ok(session, Op::SetCredit { consumer, credit: 1 });
     let (reply, _) = driver.run(session, Op::Purge { subscription: sub("s") });
     assert_eq!(reply, Ok(Answer::Purged { messages: 1 }));
-    let ledger = driver.subscription("s").ledger;
+    let counters = driver.subscription("s").counters;
     assert_eq!(
-        (ledger.routed, ledger.ready, ledger.leased, ledger.dead, ledger.acked, ledger.purged),
+        (counters.routed, counters.ready, counters.leased, counters.dead, counters.acked, counters.purged),
         (10, 0, 6, 1, 2, 1)
     );
     driver.check();
@@ -419,7 +419,7 @@ fn rule_9_every_routed_message_is_in_exactly_one_place() {
 
 #[test]
 fn rule_11_an_unsettled_message_pins_only_its_own_block() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     let first = driver.log.len() as u64;
     (0..3).for_each(|_| drop(driver.publish(session, "t", &[("a", 2)])));
@@ -429,9 +429,9 @@ fn rule_11_an_unsettled_message_pins_only_its_own_block() {
     driver.settle(consumer, 0, 0, 1, Verdict::Ack);
     assert_eq!(driver.machine.live_blocks(), [first, first + 2]);
     let id = driver.topic_view("t").id;
-    let kept: Vec<(u64, u32)> =
+    let retained: Vec<(u64, u32)> =
         driver.state().locate(id, 0, 6).iter().map(|s: &BlockSlice| (s.offset, s.count)).collect();
-    assert_eq!(kept, [(0, 2), (4, 2)], "the hole stays a hole");
+    assert_eq!(retained, [(0, 2), (4, 2)], "the dropped block leaves a gap");
     assert_eq!(driver.topic_view("t").first_offset, 0);
     driver.settle(consumer, 1, 1, 1, Verdict::Ack);
     assert_eq!(driver.topic_view("t").first_offset, 4);
@@ -440,13 +440,13 @@ fn rule_11_an_unsettled_message_pins_only_its_own_block() {
 
 #[test]
 fn rule_11_an_entry_is_kept_while_any_topic_needs_it() {
-    let (mut driver, session) = plain();
-    driver.topic(session, "unheard");
+    let (mut driver, session) = setup();
+    driver.create_topic(session, "unheard");
     let unrouted = driver.publish_step(session, "unheard", &[("a", 1)]);
     let routed = driver.publish_step(session, "t", &[("a", 1)]);
     let again = driver.publish_step(session, "unheard", &[("a", 1)]);
     let applied = driver.apply(&[unrouted, routed, again]);
-    assert_eq!(applied.effects, [], "one publish of the entry is routed: its block stays");
+    assert_eq!(applied.effects, [], "one publish of the entry is routed, so its block is retained");
     assert_eq!(driver.topic_view("unheard").unrouted, 2);
     let (consumer, _) = driver.attach(session, 1, "s", 1);
     let (_, effects) = driver.settle(consumer, 0, 0, 1, Verdict::Ack);
@@ -457,12 +457,12 @@ fn rule_11_an_entry_is_kept_while_any_topic_needs_it() {
 #[test]
 fn rule_11_a_message_that_settles_in_its_own_entry_does_not_drop_its_neighbours() {
     let (mut driver, session) = Driver::shard();
-    driver.done(
+    driver.run_ok(
         session,
         common::create_topic("t", TopicConfig { retention_bytes: Some(1), ..TopicConfig::default() }),
     );
-    driver.topic(session, "u");
-    driver.bound(session, "s", "u", "#");
+    driver.create_topic(session, "u");
+    driver.subscribe(session, "s", "u", "#");
     let first = driver.publish_step(session, "t", &[("a", 1)]);
     let second = driver.publish_step(session, "u", &[("a", 1)]);
     let applied = driver.apply(&[first, second]);
@@ -472,11 +472,11 @@ fn rule_11_a_message_that_settles_in_its_own_entry_does_not_drop_its_neighbours(
 }
 
 #[test]
-fn contradictory_lengths_are_refused_and_nothing_is_kept() {
-    let (mut driver, session) = plain();
+fn publish_with_a_wrong_fragment_length_is_refused() {
+    let (mut driver, session) = setup();
     let step = driver.publish_step(session, "t", &[("a", 1)]);
     let batch = Batch {
-        stamp: Millis::new(driver.time),
+        timestamp: Millis::new(driver.time),
         ops: vec![step.envelope],
         block: bytes::Bytes::from_static(b"short"),
     };
@@ -488,10 +488,10 @@ fn contradictory_lengths_are_refused_and_nothing_is_kept() {
 
 #[test]
 fn an_unsent_grant_is_not_an_attempt() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     driver.publish(session, "t", &[("a", 10)]);
-    driver.done(session, Op::Detach { consumer, written: 4 });
+    driver.run_ok(session, Op::Detach { consumer, written: 4 });
     let (next, effects) = driver.attach(session, 2, "s", 10);
     let attempts: Vec<u32> = positions(&effects, next).iter().map(|(_, attempt)| *attempt).collect();
     assert_eq!(attempts, [2, 2, 2, 2, 1, 1, 1, 1, 1, 1]);
@@ -499,17 +499,17 @@ fn an_unsent_grant_is_not_an_attempt() {
 }
 
 #[test]
-fn a_deleted_topic_is_gone_at_once_and_settles_of_it_are_stale() {
-    let (mut driver, session) = plain();
+fn deleted_topic_disappears_at_once_and_its_leases_are_stale() {
+    let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 3);
     driver.publish(session, "t", &[("a", 5)]);
-    driver.done(session, Op::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
     assert_eq!(driver.state().topic(&topic("t")), None);
     let result = driver.settle(consumer, 0, 2, 1, Verdict::Ack).0;
     assert_eq!(result, SettleResult { settled: 0, stale: 3 });
-    driver.pass(0);
-    let ledger = driver.subscription("s").ledger;
-    assert_eq!((ledger.ready, ledger.leased, ledger.acked, ledger.purged), (0, 0, 0, 5));
+    driver.advance(0);
+    let counters = driver.subscription("s").counters;
+    assert_eq!((counters.ready, counters.leased, counters.acked, counters.purged), (0, 0, 0, 5));
     assert_eq!(driver.machine.live_blocks(), Vec::<u64>::new());
     driver.check();
 }
@@ -518,15 +518,15 @@ fn a_deleted_topic_is_gone_at_once_and_settles_of_it_are_stale() {
 fn time_never_runs_backwards() {
     let (mut driver, _) = Driver::shard();
     driver.time = 5_000;
-    driver.lead(Op::Tick).0.unwrap();
+    driver.run_leader(Op::Tick).0.unwrap();
     driver.time = 10;
-    driver.lead(Op::Tick).0.unwrap();
+    driver.run_leader(Op::Tick).0.unwrap();
     assert_eq!(driver.machine.now(), Millis::new(5_000));
 }
 
 #[test]
-fn entries_of_raft_itself_move_only_the_position() {
-    let (mut driver, _) = plain();
+fn raft_internal_entries_only_advance_the_applied_log_id() {
+    let (mut driver, _) = setup();
     let before = driver.machine.image().len();
     let id = LogId { term: 9, index: 99 };
     driver.machine.skip(id);
@@ -536,7 +536,7 @@ fn entries_of_raft_itself_move_only_the_position() {
 
 #[test]
 fn a_large_queue_is_one_run_and_work_on_it_is_bounded() {
-    let (mut driver, session) = plain();
+    let (mut driver, session) = setup();
     let rows = driver.machine.image().len();
     for _ in 0..200 {
         driver.publish(session, "t", &[("a", 10_000)]);
@@ -549,8 +549,8 @@ fn a_large_queue_is_one_run_and_work_on_it_is_bounded() {
 }
 
 #[test]
-fn only_the_session_in_its_id_may_attach_a_consumer() {
-    let (mut driver, session) = plain();
+fn consumer_must_be_attached_by_its_own_session() {
+    let (mut driver, session) = setup();
     let consumer = ConsumerId { session: SessionId::new(session.get() + 7), number: 1 };
     let (reply, _) = driver.run(session, common::attach(consumer, "s", 1));
     assert!(reply.is_err());
@@ -562,37 +562,37 @@ fn only_the_session_in_its_id_may_attach_a_consumer() {
 }
 
 #[test]
-fn rule_3_leases_of_a_deleted_subscription_are_not_those_of_a_consumer_that_reuses_the_number() {
+fn rule_3_reused_consumer_number_does_not_inherit_leases() {
     let limits = Limits { transitions_max: 1, ..Limits::default() };
     let mut driver = Driver::with_limits(common::SHARD, limits);
     let session = driver.hello(1, 1);
-    driver.topic(session, "t");
-    driver.bound(session, "s", "t", "x");
-    driver.bound(session, "other", "t", "y");
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "x");
+    driver.subscribe(session, "other", "t", "y");
     driver.attach(session, 1, "s", 10);
     (0..5).for_each(|_| drop(driver.publish(session, "t", &[("x", 1), ("y", 1)])));
-    driver.done(session, Op::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("s") });
     let (consumer, effects) = driver.attach(session, 1, "other", 3);
     assert_eq!(positions(&effects, consumer), [(0, 1), (1, 1), (2, 1)]);
     driver.check();
-    driver.pass(0);
+    driver.advance(0);
     assert_eq!(driver.state().leases_of(consumer).len(), 3);
     driver.check();
 }
 
 #[test]
-fn a_shard_is_closed_only_when_what_was_deleted_in_it_is_taken_out() {
+fn shard_closes_only_after_pending_deletions_finish() {
     let mut driver = Driver::with_limits(common::SHARD, Limits { transitions_max: 3, ..Limits::default() });
     let session = driver.hello(1, 1);
-    driver.topic(session, "t");
-    driver.bound(session, "s", "t", "#");
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "#");
     (0..20).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
-    driver.done(session, Op::DeleteTopic { topic: topic("t") });
-    driver.done(session, Op::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("s") });
     let close = Op::CloseShard { revision: 1 };
     assert_eq!(reason(&driver.run(session, close.clone()).0), Some(Reason::NotReady));
     assert!(!driver.state().is_closed());
-    driver.pass(1);
-    driver.done(session, close);
+    driver.advance(1);
+    driver.run_ok(session, close);
     assert!(driver.state().is_closed() && driver.reloaded().shard().unwrap().is_closed());
 }

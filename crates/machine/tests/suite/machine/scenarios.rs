@@ -1,9 +1,11 @@
-//! Golden scenarios: `tests/scenarios/*.txt` hold commands and, below each, what the machine answered and did.
+//! Runs the golden scenarios in `tests/scenarios/*.txt`, which contain commands and their expected output.
 //!
-//! A line that begins with `>` is one entry; its operations are separated by ` ; `. What follows up to the next
-//! blank line is the expected outcome. The commands are in `script/mod.rs`. After a change that is meant
-//! to be seen, write the outcomes anew with `QUORATE_BLESS=1 cargo test -p quorate-machine --test suite scenarios`
-//! and read the difference.
+//! A line that starts with `>` is one log entry, whose operations are separated by ` ; `. The following lines, up to
+//! the next command, comment or blank line, are the expected replies and effects. A line that starts with `#` is a
+//! comment. `script/mod.rs` lists the commands.
+//!
+//! After an intended change of behaviour, regenerate the output and review the diff:
+//! `QUORATE_BLESS=1 cargo test -p quorate-machine --test suite scenarios`
 
 use crate::machine::script::Script;
 use std::fmt::Write as _;
@@ -18,31 +20,31 @@ fn files() -> Vec<PathBuf> {
     files
 }
 
-/// The file as it would be if the machine were right: comments and commands as they are, outcomes anew.
-fn played(text: &str) -> String {
+/// Runs a scenario and returns its text with the expected output replaced by the actual output.
+fn run_scenario(text: &str) -> String {
     let mut script = Script::new();
     let mut out = String::new();
-    let mut in_outcome = false;
+    let mut in_output = false;
     for line in text.lines() {
         if let Some(entry) = line.strip_prefix('>') {
-            in_outcome = true;
+            in_output = true;
             let _ = writeln!(out, "{line}");
-            for line in script.entry(entry.trim()) {
+            for line in script.execute(entry.trim()) {
                 let _ = writeln!(out, "{line}");
             }
         } else if line.is_empty() || line.starts_with('#') {
-            in_outcome = false;
+            in_output = false;
             let _ = writeln!(out, "{line}");
         } else {
-            assert!(in_outcome, "a line that is neither a command nor an outcome: {line:?}");
+            assert!(in_output, "line is not a command, a comment or output: {line:?}");
         }
     }
-    script.finish();
+    script.check_replay();
     out
 }
 
-/// The first lines that differ, as a reader wants them.
-fn difference(expected: &str, found: &str) -> Option<String> {
+/// Describes the first line that differs and the command before it.
+fn first_difference(expected: &str, found: &str) -> Option<String> {
     let (mut expected, mut found) = (expected.lines(), found.lines());
     let mut command = "";
     for number in 1.. {
@@ -59,7 +61,7 @@ fn difference(expected: &str, found: &str) -> Option<String> {
 }
 
 #[test]
-fn scenarios_have_the_outcomes_that_are_written_below_their_commands() {
+fn scenarios_produce_their_expected_output() {
     let bless = std::env::var_os("QUORATE_BLESS").is_some();
     let files = files();
     assert!(!files.is_empty(), "no scenarios were found");
@@ -67,13 +69,13 @@ fn scenarios_have_the_outcomes_that_are_written_below_their_commands() {
     for path in files {
         let expected = fs::read_to_string(&path).unwrap();
         assert!(expected.lines().any(|line| line.starts_with('>')), "{} has no commands", path.display());
-        let found = played(&expected);
+        let found = run_scenario(&expected);
         if bless {
-            // Renamed into place, so that a run beside this one never reads half a file.
+            // Write and rename, so that a concurrent test run never reads a partial file.
             let draft = path.with_extension("draft");
             fs::write(&draft, &found).unwrap();
             fs::rename(&draft, &path).unwrap();
-        } else if let Some(difference) = difference(&expected, &found) {
+        } else if let Some(difference) = first_difference(&expected, &found) {
             failures.push(format!("{}: {difference}", path.display()));
         }
     }

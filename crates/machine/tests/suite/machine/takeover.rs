@@ -1,4 +1,4 @@
-//! A consumer that attaches again under its identity is taken over.
+//! Tests of consumer takeover: a consumer that attaches with the identity of an attached consumer replaces it.
 
 use crate::common::{self, Driver, identity, sub};
 use quorate_machine::{Answer, Effect, LeaseRun, Op, Reply, Verdict};
@@ -6,31 +6,31 @@ use quorate_types::{ConsumerId, Limits, NodeId, Reason, SessionId};
 
 const CREDIT: u32 = 10_000;
 
-fn attach(session: SessionId, number: u64, who: u8, epoch: u64) -> Op {
+fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> Op {
     let consumer = ConsumerId { session, number };
     Op::Attach {
         consumer,
         subscription: sub("s"),
         credit: CREDIT,
         priority: 0,
-        identity: identity(who, epoch),
+        identity: identity(identity_number, epoch),
     }
 }
 
-/// Two nodes, a topic and a subscription that gets all of it.
+/// Opens sessions for two nodes, and creates a topic and a subscription that selects all its messages.
 fn two_nodes(limits: Limits) -> (Driver, [SessionId; 2]) {
     let mut driver = Driver::with_limits(common::SHARD, limits);
     let sessions = [driver.hello(1, 1), driver.hello(2, 1)];
-    driver.topic(sessions[0], "t");
-    driver.bound(sessions[0], "s", "t", "#");
+    driver.create_topic(sessions[0], "t");
+    driver.subscribe(sessions[0], "s", "t", "#");
     (driver, sessions)
 }
 
 fn reason(reply: &Reply) -> Option<Reason> {
-    reply.as_ref().err().map(|refusal| refusal.reason)
+    reply.as_ref().err().map(|refusal| refusal.reason())
 }
 
-/// What an entry delivered to a consumer: positions and attempts.
+/// The (position, count, attempt) of each run delivered to a consumer.
 fn delivered(effects: &[Effect], consumer: ConsumerId) -> Vec<(u64, u64, u32)> {
     let runs = |effect: &Effect| match effect {
         Effect::Deliver(d) if d.consumer == consumer => d.runs.clone(),
@@ -39,9 +39,9 @@ fn delivered(effects: &[Effect], consumer: ConsumerId) -> Vec<(u64, u64, u32)> {
     effects.iter().flat_map(runs).map(|r: LeaseRun| (r.position, r.count, r.attempt)).collect()
 }
 
-/// A consumer with as many leases as it may have messages: every second message is acked.
-fn scattered(driver: &mut Driver, session: SessionId, messages: u32) -> ConsumerId {
-    driver.done(session, attach(session, 1, 1, 1));
+/// Attaches a consumer, publishes `messages` messages and acks every second one, which leaves one lease per message.
+fn consumer_with_many_leases(driver: &mut Driver, session: SessionId, messages: u32) -> ConsumerId {
+    driver.run_ok(session, attach(session, 1, 1, 1));
     driver.publish(session, "t", &[("a", messages)]);
     let consumer = ConsumerId { session, number: 1 };
     for position in (1..u64::from(messages)).step_by(2) {
@@ -51,47 +51,55 @@ fn scattered(driver: &mut Driver, session: SessionId, messages: u32) -> Consumer
 }
 
 #[test]
-fn rule_5_all_that_a_taken_over_consumer_held_returns_before_the_new_one_is_granted_anything() {
+fn rule_5_takeover_requeues_all_leases_before_new_grants() {
     let limits = Limits { transitions_max: 3, ..Limits::default() };
     let (mut driver, [one, two]) = two_nodes(limits);
-    let former = scattered(&mut driver, one, 40);
+    let former = consumer_with_many_leases(&mut driver, one, 40);
     driver.publish(one, "t", &[("a", 2)]);
-    let effects = driver.done(two, attach(two, 1, 1, 2));
+    let effects = driver.run_ok(two, attach(two, 1, 1, 2));
     let consumer = ConsumerId { session: two, number: 1 };
     let expected: Vec<_> = (0..40).step_by(2).map(|p| (p, 1, 2)).chain([(40, 2, 2)]).collect();
     assert_eq!(delivered(&effects, consumer), expected);
     let closed = |e: &Effect| {
         matches!(e, Effect::CloseConsumer { node, consumer, refusal }
-        if *node == NodeId::new(1) && *consumer == former && refusal.reason == Reason::ConsumerNotFound)
+        if *node == NodeId::new(1) && *consumer == former && refusal.reason() == Reason::ConsumerNotFound)
     };
     assert!(effects.iter().any(closed), "{effects:?}");
     driver.check();
 }
 
 #[test]
-fn rule_5_leases_that_an_expired_node_has_not_returned_yet_return_when_their_consumer_comes_back() {
+fn rule_5_takeover_requeues_remaining_leases_of_an_expired_node() {
     let limits = Limits { transitions_max: 3, ..Limits::default() };
     let (mut driver, [one, two]) = two_nodes(limits);
-    scattered(&mut driver, one, 40);
-    assert_eq!(driver.lead(Op::ExpireNode { session: one }).0, Ok(Answer::Done));
-    assert!(driver.subscription("s").ledger.leased > 0, "too many for one entry");
-    let effects = driver.done(two, attach(two, 1, 1, 2));
+    consumer_with_many_leases(&mut driver, one, 40);
+    assert_eq!(driver.run_leader(Op::ExpireNode { session: one }).0, Ok(Answer::Done));
+    assert!(driver.subscription("s").counters.leased > 0, "one entry must not requeue all leases");
+    let effects = driver.run_ok(two, attach(two, 1, 1, 2));
     let consumer = ConsumerId { session: two, number: 1 };
     let positions: Vec<u64> = delivered(&effects, consumer).iter().map(|(position, ..)| *position).collect();
     assert_eq!(positions, (0..40).step_by(2).collect::<Vec<_>>());
-    assert!(effects.iter().all(|e| !matches!(e, Effect::CloseConsumer { .. })), "it was closed already");
+    assert!(effects.iter().all(|e| !matches!(e, Effect::CloseConsumer { .. })), "consumer closed twice");
     driver.check();
-    assert_eq!(driver.reloaded().next_due(), driver.machine.next_due(), "nothing is left of the session");
+    assert_eq!(driver.reloaded().next_due(), driver.machine.next_due(), "the session left a timer task");
 }
 
 #[test]
-fn a_consumer_that_comes_back_is_not_one_too_many_and_a_refused_one_takes_nothing_over() {
+fn only_the_leader_expires_a_node() {
+    let (mut driver, [one, two]) = two_nodes(Limits::default());
+    let (reply, _) = driver.run(two, Op::ExpireNode { session: one });
+    assert_eq!(common::reason(&reply), Some(Reason::InvalidArgument));
+    assert_eq!(driver.machine.node_sessions().len(), 2);
+}
+
+#[test]
+fn takeover_works_at_the_consumer_limit_and_refused_attach_changes_nothing() {
     let (mut driver, [one, two]) = two_nodes(Limits { consumers_max: 2, ..Limits::default() });
-    driver.done(one, attach(one, 1, 1, 1));
-    driver.done(one, attach(one, 2, 2, 1));
+    driver.run_ok(one, attach(one, 1, 1, 1));
+    driver.run_ok(one, attach(one, 2, 2, 1));
     assert_eq!(reason(&driver.run(two, attach(two, 3, 3, 1)).0), Some(Reason::LimitReached));
     assert_eq!(driver.run(two, attach(two, 1, 1, 2)).0, Ok(Answer::Done));
-    // At the limit, late, or under a number that is taken.
+    // A new consumer at the limit, an outdated epoch, and a consumer number that is in use.
     let refused = [
         (attach(two, 4, 0, 0), Reason::LimitReached),
         (attach(two, 4, 1, 1), Reason::InvalidArgument),
@@ -107,9 +115,9 @@ fn a_consumer_that_comes_back_is_not_one_too_many_and_a_refused_one_takes_nothin
 }
 
 #[test]
-fn rule_3_what_the_former_consumer_settles_is_refused_also_in_the_entry_that_took_it_over() {
+fn rule_3_replaced_consumer_cannot_settle_in_the_takeover_entry() {
     let (mut driver, [one, two]) = two_nodes(Limits::default());
-    let former = scattered(&mut driver, one, 4);
+    let former = consumer_with_many_leases(&mut driver, one, 4);
     let settle = |consumer, attempt| {
         let settlement = quorate_machine::Settlement { first: 0, last: 2, attempt, verdict: Verdict::Ack };
         Op::Settle { consumer, settlements: vec![settlement] }
@@ -117,10 +125,10 @@ fn rule_3_what_the_former_consumer_settles_is_refused_also_in_the_entry_that_too
     let steps = [driver.step(two, attach(two, 1, 1, 2)), driver.step(one, settle(former, 1))];
     let applied = driver.apply(&steps);
     assert_eq!(reason(&applied.replies[1]), Some(Reason::ConsumerNotFound));
-    // The new one, in the attempt of the former.
+    // The new consumer cannot settle with the attempt of the replaced consumer.
     let consumer = ConsumerId { session: two, number: 1 };
     let (reply, _) = driver.run(two, settle(consumer, 1));
     assert!(matches!(&reply, Ok(Answer::Settled { results }) if results[0].settled == 0), "{reply:?}");
-    assert_eq!(driver.subscription("s").ledger.acked, 2);
+    assert_eq!(driver.subscription("s").counters.acked, 2);
     driver.check();
 }

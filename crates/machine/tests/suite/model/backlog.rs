@@ -1,24 +1,25 @@
-//! The model's part of what may be unsettled in a subscription: counted message by message.
+//! Backlog limits in the model. The backlog of a subscription is its unsettled messages.
 
 use crate::model::pair::TOPICS;
-use crate::model::queue::{Message, Place, Queue};
-use crate::model::shard::{Model, known};
+use crate::model::shard::{Model, static_name};
+use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{DeathReason, PublishView, SubscriptionConfig, WhenFull};
 use quorate_types::{Reason, SubscriptionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The body of a publish's first message and of the others: with what a fragment adds, each message has as many bytes.
+/// The bodies of the first and of the other messages of a publish. The first is shorter by the size of the fragment
+/// header, so that every message takes the same number of bytes.
 pub(crate) const BODIES: [&[u8]; 2] = [b"0123456789", b"0123456789abcdefgh"];
-/// That many. So it does not matter here with which others a message lies in a block: the shares are alike.
+/// The size of every message. A message's byte share therefore does not depend on the other messages in its block.
 pub(crate) const MESSAGE_BYTES: u64 = 22;
 
-impl Queue {
+impl ModelSubscription {
     pub(crate) fn unsettled(&self) -> u64 {
-        self.messages.iter().filter(|m| m.place.is_unsettled()).count() as u64
+        self.messages.iter().filter(|m| m.state.is_unsettled()).count() as u64
     }
 
-    /// Whether so many messages are more than may be unsettled.
-    pub(crate) fn is_too_much(&self, messages: u64) -> bool {
+    /// Whether a backlog of this many messages exceeds the limit.
+    pub(crate) fn exceeds_limit(&self, messages: u64) -> bool {
         let limit = self.config.backlog;
         limit.messages_max.is_some_and(|max| messages > max)
             || limit.bytes_max.is_some_and(|max| messages * MESSAGE_BYTES > max)
@@ -26,83 +27,84 @@ impl Queue {
 }
 
 /// Whether a message can become a dead letter at all.
-pub(crate) fn keeps_letters(config: &SubscriptionConfig) -> bool {
+pub(crate) fn can_dead_letter(config: &SubscriptionConfig) -> bool {
     config.dead_letter_topic.is_some() || config.dead_letters.messages_max > 0
 }
 
-pub(crate) fn is_wrong(config: &SubscriptionConfig) -> bool {
+pub(crate) fn has_invalid_limit(config: &SubscriptionConfig) -> bool {
     let limit = config.backlog;
-    let nothing = limit.messages_max == Some(0) || limit.bytes_max == Some(0);
-    let unsaid = limit.messages_max.is_none() && limit.bytes_max.is_none();
-    let nowhere = limit.when_full == WhenFull::DeadLetterOldest && !keeps_letters(config);
-    nothing || nowhere || (unsaid && limit.when_full != WhenFull::RejectPublish)
+    let zero_limit = limit.messages_max == Some(0) || limit.bytes_max == Some(0);
+    let no_limit = limit.messages_max.is_none() && limit.bytes_max.is_none();
+    let no_target = limit.when_full == WhenFull::DeadLetterOldest && !can_dead_letter(config);
+    zero_limit || no_target || (no_limit && limit.when_full != WhenFull::RejectPublish)
 }
 
 impl Model {
-    /// Whether there is room, in all subscriptions that get something of a publish and refuse it without.
+    /// Refuses a publish that would exceed the limit of a subscription that rejects publishes when it is full.
     pub(crate) fn check_backlogs(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
-        let name = known(&TOPICS, publish.topic);
-        let mut comes: BTreeMap<&str, u64> = BTreeMap::new();
+        let name = static_name(&TOPICS, publish.topic);
+        let mut added: BTreeMap<&str, u64> = BTreeMap::new();
         for run in publish.runs {
             for topic in self.reached(name, run.subject) {
-                for (queue, state) in &self.queues {
+                for (queue, state) in &self.subscriptions {
                     if state.selects(topic, run.subject) {
-                        *comes.entry(queue).or_default() += u64::from(run.count);
+                        *added.entry(queue).or_default() += u64::from(run.count);
                     }
                 }
             }
         }
-        let full = |(queue, comes): (&str, u64)| {
-            let state = &self.queues[queue];
+        let full = |(queue, added): (&str, u64)| {
+            let state = &self.subscriptions[queue];
             let rejects = state.config.backlog.when_full == WhenFull::RejectPublish;
-            rejects && state.is_too_much(state.unsettled() + state.coming + comes)
+            rejects && state.exceeds_limit(state.unsettled() + state.pending_in_commit + added)
         };
-        if comes.into_iter().any(full) { Err(Reason::BacklogFull) } else { Ok(()) }
+        if added.into_iter().any(full) { Err(Reason::BacklogFull) } else { Ok(()) }
     }
 
-    /// What every entry ends with: what is over goes, then what is too much; and again where letters of that came.
-    pub(crate) fn give_way(&mut self) {
+    /// Expires messages and then evicts those beyond the backlog limits. Repeats this while it adds dead letters to
+    /// other subscriptions.
+    pub(crate) fn expire_and_evict(&mut self) {
         let ids = |model: &Self| -> BTreeSet<(SubscriptionId, &'static str)> {
-            model.queues.iter().map(|(name, queue)| (queue.id, *name)).collect()
+            model.subscriptions.iter().map(|(name, queue)| (queue.id, *name)).collect()
         };
-        let mut left = ids(self);
-        while let Some((_, name)) = left.pop_first() {
+        let mut pending = ids(self);
+        while let Some((_, name)) = pending.pop_first() {
             let sizes = |model: &Self| -> Vec<usize> {
-                model.queues.values().map(|queue| queue.messages.len()).collect()
+                model.subscriptions.values().map(|queue| queue.messages.len()).collect()
             };
             let before = sizes(self);
             self.expire(name);
-            while self.give_one_way(name) {}
+            while self.evict_oldest(name) {}
             if sizes(self) != before {
-                left = ids(self);
+                pending = ids(self);
             }
         }
     }
 
-    /// The oldest message gives way, if there are too many.
-    fn give_one_way(&mut self, name: &'static str) -> bool {
-        let queue = &self.queues[name];
+    /// Evicts the oldest message if the backlog exceeds its limit. Returns whether it did.
+    fn evict_oldest(&mut self, name: &'static str) -> bool {
+        let queue = &self.subscriptions[name];
         let when_full = queue.config.backlog.when_full;
-        if when_full == WhenFull::RejectPublish || !queue.is_too_much(queue.unsettled()) {
+        if when_full == WhenFull::RejectPublish || !queue.exceeds_limit(queue.unsettled()) {
             return false;
         }
-        let unsettled = |message: &Message| message.place.is_unsettled();
+        let unsettled = |message: &Message| message.state.is_unsettled();
         let oldest = queue.messages.iter().position(unsettled).unwrap();
         let message = &queue.messages[oldest];
-        let letter = self.letters.get(&(message.topic, message.offset));
-        let newest = letter.and_then(|letter| letter.deaths.first());
-        let again = newest.is_some_and(|(_, reason, ..)| *reason == DeathReason::BacklogFull);
-        let attempts = match message.place {
-            Place::Ready { attempts } | Place::Delayed { attempts, .. } => attempts,
-            Place::Leased { attempt, .. } => attempt,
+        let provenance = self.provenance.get(&(message.topic, message.offset));
+        let newest = provenance.and_then(|provenance| provenance.deaths.first());
+        let evicted_before = newest.is_some_and(|(_, reason, ..)| *reason == DeathReason::BacklogFull);
+        let attempts = match message.state {
+            MessageState::Ready { attempts } | MessageState::Delayed { attempts, .. } => attempts,
+            MessageState::Leased { attempt, .. } => attempt,
             other => panic!("{other:?} is settled"),
         };
-        if when_full == WhenFull::DeadLetterOldest && !again {
-            self.give_up(name, oldest, attempts, DeathReason::BacklogFull);
+        if when_full == WhenFull::DeadLetterOldest && !evicted_before {
+            self.dead_letter_or_drop(name, oldest, attempts, DeathReason::BacklogFull);
         } else if when_full == WhenFull::DeadLetterOldest {
-            self.bury(name, oldest, attempts, DeathReason::BacklogFull);
+            self.dead_letter_in_place(name, oldest, attempts, DeathReason::BacklogFull);
         } else {
-            self.put(name, oldest, Place::Dropped);
+            self.set_state(name, oldest, MessageState::Dropped);
         }
         true
     }

@@ -1,36 +1,36 @@
-//! What can be seen of the machine, against the model.
+//! Compares the observable state of the state machine with the model.
 
 use crate::common::sub;
 use crate::model::backlog::MESSAGE_BYTES;
 use crate::model::pair::{LEASE_MS, Pair, SUBSCRIPTIONS};
-use crate::model::queue::{Message, Place, Queue};
-use crate::model::returns::Letter;
+use crate::model::requeue::ExpectedProvenance;
+use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{
-    Effect, LeaseRun, MarkView, Outcome, PeekStates, Peeked, PeekedState, SubscriptionKind,
+    Effect, LeaseRun, MarkView, Outcome, PeekStates, PeekedRun, PeekedState, SubscriptionKind,
 };
 use quorate_types::{ConsumerId, Millis, NodeId, TopicId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 impl Pair {
-    /// Everything unsettled is seen in its place, one by one.
-    fn compare_peek(&self, name: &str, queue: &Queue) {
+    /// Checks that `peek` shows each message in the expected state, and compares the subscription's marks.
+    fn compare_peek(&self, name: &str, queue: &ModelSubscription) {
         let peek = self.driver.state().peek(&sub(name), 0, u64::MAX, PeekStates::ALL).unwrap();
         assert_eq!(peek.next, None);
-        let single = |run: &Peeked| {
+        let expand = |run: &PeekedRun| {
             let run = run.clone();
             (0..run.count)
                 .map(move |i| (run.position + i, run.topic, run.offset + i, run.attempts, run.state))
         };
-        let found: Vec<_> = peek.runs.iter().flat_map(single).collect();
+        let found: Vec<_> = peek.runs.iter().flat_map(expand).collect();
         let unsettled = |(position, m): (u64, &Message)| {
-            let (attempts, state) = match m.place {
-                Place::Ready { attempts } => (attempts, PeekedState::Ready),
-                Place::Leased { consumer, attempt, until, .. } => {
+            let (attempts, state) = match m.state {
+                MessageState::Ready { attempts } => (attempts, PeekedState::Ready),
+                MessageState::Leased { consumer, attempt, until, .. } => {
                     let (node, until) = (Some(NodeId::new(1)), Millis::new(until));
                     (attempt, PeekedState::Leased { consumer, node, until })
                 }
-                Place::Delayed { attempts, due } => {
+                MessageState::Delayed { attempts, due } => {
                     (attempts, PeekedState::Delayed { until: Millis::new(due) })
                 }
                 _ => return None,
@@ -38,34 +38,36 @@ impl Pair {
             Some((position, m.topic, m.offset, attempts, state))
         };
         let expected: Vec<_> = (0u64..).zip(&queue.messages).filter_map(unsettled).collect();
-        assert_eq!(found, expected, "what is in {name}");
+        assert_eq!(found, expected, "unsettled messages of {name}");
         self.compare_dead_letters(name, queue);
         let marks = self.driver.subscription(name).marks;
         let marked = |mark: &MarkView| {
             let offsets = mark.offsets.iter().map(|(topic, offset)| (topic.to_string(), *offset));
             (mark.name.to_string(), offsets.collect::<BTreeMap<_, _>>())
         };
-        let there = |(mark, offsets): (&&str, &BTreeMap<TopicId, u64>)| {
+        let existing = |(mark, offsets): (&&str, &BTreeMap<TopicId, u64>)| {
             let topics = self.model.topics.iter();
             let offsets = topics.filter_map(|(name, (id, _))| Some(((*name).to_owned(), *offsets.get(id)?)));
             ((*mark).to_owned(), offsets.collect::<BTreeMap<_, _>>())
         };
-        let expected: Vec<_> = queue.marks.iter().map(there).collect();
+        let expected: Vec<_> = queue.marks.iter().map(existing).collect();
         assert_eq!(marks.iter().map(marked).collect::<Vec<_>>(), expected, "marks of {name}");
     }
 
-    fn compare_dead_letters(&self, name: &str, queue: &Queue) {
+    fn compare_dead_letters(&self, name: &str, queue: &ModelSubscription) {
         let dead = self.driver.state().peek(&sub(name), 0, u64::MAX, PeekStates::DEAD).unwrap();
-        let single = |run: &Peeked| {
+        let expand = |run: &PeekedRun| {
             let run = run.clone();
             (0..run.count)
                 .map(move |i| (run.position + i, run.topic, run.offset + i, run.attempts, run.state))
         };
-        let found: Vec<_> = dead.runs.iter().flat_map(single).collect();
+        let found: Vec<_> = dead.runs.iter().flat_map(expand).collect();
         let letter = |m: &Message| {
-            let Place::Dead { number, attempts, reason, died } = m.place else { return None };
-            let until = Millis::new(died + queue.dead_letter_age());
-            let state = PeekedState::Dead { reason, died: Millis::new(died), until };
+            let MessageState::Dead { number, attempts, reason, dead_lettered_at } = m.state else {
+                return None;
+            };
+            let until = Millis::new(dead_lettered_at + queue.dead_letter_age());
+            let state = PeekedState::Dead { reason, dead_lettered_at: Millis::new(dead_lettered_at), until };
             Some((number, m.topic, m.offset, attempts, state))
         };
         let mut expected: Vec<_> = queue.messages.iter().filter_map(letter).collect();
@@ -73,24 +75,26 @@ impl Pair {
         assert_eq!(found, expected, "dead letters of {name}");
     }
 
-    /// All that left subscriptions for good was told, once and how.
-    fn compare_ended(&self) {
-        for (name, queue) in &self.model.queues {
-            let own = self.driver.ended.iter().filter(|ended| ended.subscription == queue.id);
-            let each = own.flat_map(|e| (0..e.count).map(move |i| (e.topic, e.offset + i, place(e.outcome))));
-            let mut told: Vec<_> = each.collect();
-            let gone = |m: &&Message| !m.place.is_here() && m.place != Place::Vacant;
-            let settled = queue.messages.iter().filter(gone);
-            let mut expected: Vec<_> = settled.map(|m| (m.topic, m.offset, m.place)).collect();
-            let order =
-                |(topic, offset, place): &(TopicId, u64, Place)| (*topic, *offset, format!("{place:?}"));
-            told.sort_unstable_by_key(order);
+    /// Checks that each message that left a subscription was reported once, with the right outcome.
+    fn compare_finished(&self) {
+        for (name, queue) in &self.model.subscriptions {
+            let own = self.driver.finished.iter().filter(|ended| ended.subscription == queue.id);
+            let each =
+                own.flat_map(|e| (0..e.count).map(move |i| (e.topic, e.offset + i, final_state(e.outcome))));
+            let mut reported: Vec<_> = each.collect();
+            let finished = |m: &&Message| !m.state.is_present() && m.state != MessageState::Vacant;
+            let settled = queue.messages.iter().filter(finished);
+            let mut expected: Vec<_> = settled.map(|m| (m.topic, m.offset, m.state)).collect();
+            let order = |(topic, offset, place): &(TopicId, u64, MessageState)| {
+                (*topic, *offset, format!("{place:?}"))
+            };
+            reported.sort_unstable_by_key(order);
             expected.sort_unstable_by_key(order);
-            assert_eq!(told, expected, "what ended in {name}");
+            assert_eq!(reported, expected, "finished messages of {name}");
         }
     }
 
-    /// A message is traced to where it is.
+    /// Checks that `trace` finds as many unsettled messages and dead letters as the model has.
     fn compare_trace(&self) {
         let state = self.driver.state();
         let (mut traced, mut unsettled) = (0, 0);
@@ -100,23 +104,23 @@ impl Pair {
                 .flat_map(|(offset, m)| state.trace(*topic, offset, (&m.subject, &[]), &[]));
             traced += routes.map(|route| route.unsettled.len()).sum::<usize>();
         }
-        for queue in self.model.queues.values() {
-            unsettled += queue.messages.iter().filter(|m| m.place.is_here()).count();
+        for queue in self.model.subscriptions.values() {
+            unsettled += queue.messages.iter().filter(|m| m.state.is_present()).count();
         }
         assert_eq!(traced, unsettled);
     }
 
-    /// What is unsettled lies somewhere, and says of itself where it came from, and whether it died and why.
-    fn compare_letters(&self) {
+    /// Checks that each message in a subscription has a block with the expected provenance and timestamp.
+    fn compare_provenance(&self) {
         let state = self.driver.state();
-        for message in self.model.queues.values().flat_map(|queue| &queue.messages) {
-            if !message.place.is_here() {
+        for message in self.model.subscriptions.values().flat_map(|queue| &queue.messages) {
+            if !message.state.is_present() {
                 continue;
             }
             let found = state.locate(message.topic, message.offset, 1);
             assert_eq!(found.len(), 1, "an unsettled message has no block");
             let known = |name: &str| SUBSCRIPTIONS.into_iter().find(|s| *s == name).unwrap();
-            let letter = found[0].provenance.as_ref().map(|from| Letter {
+            let provenance = found[0].provenance.as_ref().map(|from| ExpectedProvenance {
                 topic: from.topic.to_string(),
                 offset: from.offset,
                 stored: from.stored.get(),
@@ -126,113 +130,119 @@ impl Pair {
                     .map(|d| (known(d.subscription.as_str()), d.reason, d.attempts, d.count))
                     .collect(),
             });
-            let place = (message.topic, message.offset);
-            assert_eq!(letter.as_ref(), self.model.letters.get(&place), "letter {place:?}");
-            assert_eq!(found[0].stamp.get(), self.model.stored[&place]);
+            let key = (message.topic, message.offset);
+            assert_eq!(provenance.as_ref(), self.model.provenance.get(&key), "provenance of {key:?}");
+            assert_eq!(found[0].timestamp.get(), self.model.timestamps[&key]);
         }
     }
 
-    /// Takes the grants over, then compares everything that can be seen.
+    /// Applies the state machine's grants to the model, then compares all observable state.
     pub(crate) fn compare(&mut self, effects: &[Effect]) {
         let now = self.driver.time;
         let mut granted: BTreeMap<&'static str, (Reverse<u8>, u64)> = BTreeMap::new();
-        let mut takers: Vec<ConsumerId> = Vec::new();
+        let mut recipients: Vec<ConsumerId> = Vec::new();
         for effect in effects {
             let Effect::Deliver(deliver) = effect else { continue };
-            takers.push(deliver.consumer);
+            recipients.push(deliver.consumer);
             for run in &deliver.runs {
                 let (queue, last) = self.model.grant(deliver.consumer, run, now + LEASE_MS);
-                let queued = &self.model.queues[queue];
+                let queued = &self.model.subscriptions[queue];
                 let last = queued.rank(usize::try_from(last).unwrap());
                 let highest = granted.entry(queue).or_insert(last);
                 *highest = last.max(*highest);
             }
         }
         let state = self.driver.state();
-        for (name, queue) in &self.model.queues {
-            let ready = |m: &Message| matches!(m.place, Place::Ready { .. });
+        for (name, queue) in &self.model.subscriptions {
+            let ready = |m: &Message| matches!(m.state, MessageState::Ready { .. });
             let ready = (0..queue.messages.len()).filter(|at| ready(&queue.messages[*at]));
             let first = ready.map(|at| queue.rank(at)).min();
             let in_order = first.is_none_or(|first| granted.get(name).is_none_or(|last| *last < first));
-            // Of keys the order is checked with each grant.
+            // In key-shared subscriptions, `Model::grant` checks the order.
             let keyed = queue.config.kind == SubscriptionKind::KeyShared;
             assert!(keyed || in_order, "granted out of order");
-            let count =
-                |f: &dyn Fn(&Place) -> bool| queue.messages.iter().filter(|m| f(&m.place)).count() as u64;
+            let count = |f: &dyn Fn(&MessageState) -> bool| {
+                queue.messages.iter().filter(|m| f(&m.state)).count() as u64
+            };
             let view = self.driver.subscription(name);
             let bytes = queue.config.backlog.bytes_max.map(|_| queue.unsettled() * MESSAGE_BYTES);
             assert_eq!(view.backlog_bytes, bytes, "bytes of {name}");
-            let oldest = queue.messages.iter().find(|m| m.place.is_unsettled());
-            let stored = oldest.map(|m| self.model.stored[&(m.topic, m.offset)]);
-            assert_eq!(view.oldest_stored.map(Millis::get), stored, "the oldest of {name}");
-            let ledger = view.ledger;
+            let oldest = queue.messages.iter().find(|m| m.state.is_unsettled());
+            let stored = oldest.map(|m| self.model.timestamps[&(m.topic, m.offset)]);
+            assert_eq!(view.oldest_stored.map(Millis::get), stored, "oldest timestamp of {name}");
+            let counters = view.counters;
             let (found, expected) = (
                 [
-                    ledger.routed,
-                    ledger.ready,
-                    ledger.leased,
-                    ledger.delayed,
-                    ledger.dead,
-                    ledger.acked,
-                    ledger.expired,
-                    ledger.dead_lettered,
-                    ledger.dropped,
-                    ledger.purged,
+                    counters.routed,
+                    counters.ready,
+                    counters.leased,
+                    counters.delayed,
+                    counters.dead,
+                    counters.acked,
+                    counters.expired,
+                    counters.dead_lettered,
+                    counters.dropped,
+                    counters.purged,
                 ],
                 [
-                    count(&|p| *p != Place::Vacant),
-                    count(&|p| matches!(p, Place::Ready { .. })),
-                    count(&|p| matches!(p, Place::Leased { .. })),
-                    count(&|p| matches!(p, Place::Delayed { .. })),
+                    count(&|p| *p != MessageState::Vacant),
+                    count(&|p| matches!(p, MessageState::Ready { .. })),
+                    count(&|p| matches!(p, MessageState::Leased { .. })),
+                    count(&|p| matches!(p, MessageState::Delayed { .. })),
                     count(&|p| p.is_dead()),
-                    count(&|p| matches!(p, Place::Acked)),
-                    count(&|p| matches!(p, Place::Expired)),
-                    count(&|p| matches!(p, Place::DeadLettered)),
-                    count(&|p| matches!(p, Place::Dropped)),
-                    count(&|p| matches!(p, Place::Purged)),
+                    count(&|p| matches!(p, MessageState::Acked)),
+                    count(&|p| matches!(p, MessageState::Expired)),
+                    count(&|p| matches!(p, MessageState::DeadLettered)),
+                    count(&|p| matches!(p, MessageState::Dropped)),
+                    count(&|p| matches!(p, MessageState::Purged)),
                 ],
             );
-            assert_eq!(found, expected, "ledger of {name}");
+            assert_eq!(found, expected, "counters of {name}");
             self.compare_peek(name, queue);
         }
-        self.compare_letters();
+        self.compare_provenance();
         self.compare_trace();
-        self.compare_ended();
+        self.compare_finished();
         self.compare_message_ids();
-        self.compare_newest();
-        for (id, holder) in &self.model.holders {
+        self.check_newest_per_key();
+        for (id, holder) in &self.model.consumers {
             let held = self.model.held(*id, holder);
-            assert_eq!(single(&state.leases_of(*id)), held, "leases of {id}");
+            assert_eq!(expand_leases(&state.leases_of(*id)), held, "leases of {id}");
             let served = held.len() as u64 >= holder.credit || !self.model.may_be_granted(*id);
-            assert!(served || !self.model.is_ready_for(*id), "{id} has credit and gets nothing");
+            assert!(served || !self.model.is_ready_for(*id), "{id} has credit but was granted nothing");
         }
-        for id in takers {
-            assert!(self.model.may_be_granted(id), "{id} was granted something that another one should have");
+        for id in recipients {
+            assert!(
+                self.model.may_be_granted(id),
+                "{id} was granted a message that was due to another consumer"
+            );
         }
-        assert_eq!(state.consumers_of(NodeId::new(1)).len(), self.model.holders.len());
+        assert_eq!(state.consumers_on_node(NodeId::new(1)).len(), self.model.consumers.len());
         assert_eq!(state.has_scan(), self.model.has_scan());
         assert_eq!(state.is_closed(), self.model.closing.1);
         let producers = self.driver.machine.producers();
         let producers: Vec<_> = producers
-            .map(|p| (p.name.to_string(), p.session, p.epoch, p.last, p.seen.get(), p.timeout))
+            .map(|p| {
+                (p.name.to_string(), p.session, p.epoch, p.last_sequence, p.last_active.get(), p.timeout)
+            })
             .collect();
-        assert_eq!(producers, self.model.producers_seen());
+        assert_eq!(producers, self.model.producer_summaries());
         self.driver.check();
     }
 }
 
-fn place(outcome: Outcome) -> Place {
+fn final_state(outcome: Outcome) -> MessageState {
     match outcome {
-        Outcome::Acked => Place::Acked,
-        Outcome::Expired => Place::Expired,
-        Outcome::DeadLettered { .. } => Place::DeadLettered,
-        Outcome::Dropped { .. } => Place::Dropped,
-        Outcome::Purged => Place::Purged,
+        Outcome::Acked => MessageState::Acked,
+        Outcome::Expired => MessageState::Expired,
+        Outcome::DeadLettered { .. } => MessageState::DeadLettered,
+        Outcome::Dropped { .. } => MessageState::Dropped,
+        Outcome::Purged => MessageState::Purged,
     }
 }
 
-/// Runs as (position, topic, offset, attempt, granted before), one by one.
-fn single(runs: &[LeaseRun]) -> Vec<(u64, TopicId, u64, u32, u64)> {
+/// Expands runs to one (position, topic, offset, attempt, number of earlier grants) per message.
+fn expand_leases(runs: &[LeaseRun]) -> Vec<(u64, TopicId, u64, u32, u64)> {
     let each = |r: &LeaseRun| {
         let r = *r;
         (0..r.count).map(move |i| (r.position + i, r.topic, r.offset + i, r.attempt, r.granted_before + i))

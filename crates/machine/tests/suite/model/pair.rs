@@ -1,7 +1,8 @@
-//! The machine and the model: both do the same, and what can be seen of them is compared.
+//! Applies each action to both the state machine and the model, and compares their replies and state.
 
+use super::shard::placeholder_error;
 use crate::common::{self, Driver, Step, mark, sub, topic};
-use crate::model::act::{Act, Held, To};
+use crate::model::action::{Action, LeaseChoice, SeekChoice};
 use crate::model::backlog::{self, MESSAGE_BYTES};
 use crate::model::shard::Model;
 use quorate_machine::{
@@ -11,8 +12,8 @@ use quorate_machine::{
 use quorate_types::{BootId, ConsumerId, Filter, Millis, NodeId, Reason, SessionId, ShardPlace};
 use std::time::Duration;
 
-/// The first two take dead letters, the others pass messages on: to what order dead letters that are passed on come in, with
-/// what is said of them, the model has no simple answer.
+/// The first two topics receive dead letters, and the other two forward messages. No topic does both, because the model
+/// cannot easily predict the order and provenance of forwarded dead letters.
 pub(crate) const TOPICS: [&str; 4] = ["t", "u", "v", "w"];
 pub(crate) const SUBSCRIPTIONS: [&str; 2] = ["s", "z"];
 pub(crate) const FILTERS: [&str; 5] = ["#", "a.*", "b", "#{all:k=v}", "b{any:k=v&other=x}"];
@@ -27,78 +28,78 @@ pub(crate) const KINDS: [SubscriptionKind; 4] = [
 pub(crate) const PRODUCERS: [&str; 2] = ["p", "q"];
 pub(crate) const LEASE_MS: u64 = 5_000;
 
-/// Publishes with the names of what they choose.
-fn named(parts: &[(usize, Vec<(usize, u32)>)]) -> Vec<(&'static str, Vec<(&'static str, u32)>)> {
+/// Replaces the topic and subject indexes of publishes by names.
+fn resolve_names(parts: &[(usize, Vec<(usize, u32)>)]) -> Vec<(&'static str, Vec<(&'static str, u32)>)> {
     let runs = |runs: &[(usize, u32)]| runs.iter().map(|(s, n)| (SUBJECTS[s % 3], *n)).collect();
     parts.iter().map(|(t, chosen)| (TOPICS[t % 4], runs(chosen))).collect()
 }
 
-/// The machine and the model, side by side.
+/// The state machine and the model under comparison.
 pub(crate) struct Pair {
     pub(crate) driver: Driver,
     pub(crate) model: Model,
     pub(crate) session: SessionId,
     pub(crate) boot: u64,
-    kind: usize,
+    variant: usize,
     pub(crate) sent: Vec<Step>,
 }
 
 impl Pair {
-    pub(crate) fn new(kind: usize) -> Self {
+    pub(crate) fn new(variant: usize) -> Self {
         let (mut driver, session) = Driver::shard();
         driver.bodies = backlog::BODIES;
-        let mut pair = Self { driver, model: Model::default(), session, boot: 1, kind, sent: Vec::new() };
-        pair.model.answers.insert(session, Vec::new());
-        let attach = Act::Attach(1, 0, (4, 0), (1, 1));
+        let mut pair = Self { driver, model: Model::default(), session, boot: 1, variant, sent: Vec::new() };
+        pair.model.replies.insert(session, Vec::new());
+        let attach = Action::Attach(1, 0, (4, 0), (1, 1));
         let start = [
-            Act::Topic(0, 0),
-            Act::Topic(1, 0),
-            Act::Topic(2, 0),
-            Act::Topic(3, 0),
-            Act::Subscription(0, kind),
-            Act::Bind(0, 0, 0, None),
+            Action::CreateTopic(0, 0),
+            Action::CreateTopic(1, 0),
+            Action::CreateTopic(2, 0),
+            Action::CreateTopic(3, 0),
+            Action::CreateSubscription(0, variant),
+            Action::Bind(0, 0, 0, None),
             attach,
         ];
         start.iter().for_each(|act| pair.act(act));
         pair
     }
 
-    pub(crate) fn act(&mut self, act: &Act) {
-        match act {
-            Act::Tick(ms) => {
+    pub(crate) fn act(&mut self, perform: &Action) {
+        match perform {
+            Action::Tick(ms) => {
                 self.driver.time += ms;
-                let effects = self.driver.lead(Op::Tick).1;
+                let effects = self.driver.run_leader(Op::Tick).1;
                 self.model.now = self.driver.time;
-                self.model.pass();
-                self.model.finish();
+                self.model.run_timeouts();
+                self.model.finish_entry();
                 self.compare(&effects);
             }
-            Act::Expire => {
+            Action::RestartNode => {
                 self.boot += 1;
-                let hello = Op::Hello { node: NodeId::new(1), boot: BootId::new(self.boot) };
-                let (reply, effects) = self.driver.lead(hello);
+                let hello = Op::OpenNodeSession { node: NodeId::new(1), boot: BootId::new(self.boot) };
+                let (reply, effects) = self.driver.run_leader(hello);
                 self.model.now = self.driver.time;
                 self.model.end_session(self.session);
-                self.model.finish();
-                self.session = common::opened(&reply);
-                self.model.answers.insert(self.session, Vec::new());
+                self.model.finish_entry();
+                self.session = common::opened_session(&reply);
+                self.model.replies.insert(self.session, Vec::new());
                 self.compare(&effects);
             }
-            Act::OpenProducer(which, who, ms) => {
+            Action::OpenProducer(which, number, ms) => {
                 let name = PRODUCERS[which % 2];
-                let op = common::open_producer(name, *who, *ms);
+                let op = common::open_producer(name, *number, *ms);
                 let Op::OpenProducer { instance, .. } = op else { return };
-                let (reply, effects) = self.driver.lead(op);
+                let (reply, effects) = self.driver.run_leader(op);
                 self.model.now = self.driver.time;
                 let expected = self.model.open_producer(name, instance, *ms, &reply);
-                if let Ok(Answer::ProducerOpened { session, last, .. }) = &reply {
-                    self.driver.set_last_number(*session, *last);
+                if let Ok(Answer::ProducerOpened { session, last_sequence, .. }) = &reply {
+                    self.driver.set_last_sequence(*session, *last_sequence);
                 }
-                assert_eq!(reply.map_err(|refusal| refusal.reason), expected);
+                assert_eq!(reply.map_err(|refusal| refusal.reason()), expected);
                 self.compare(&effects);
             }
-            Act::Produce(which, back, what) => {
-                let Some(producer) = self.model.producers.there.get(PRODUCERS[which % 2]) else { return };
+            Action::Produce(which, back, what) => {
+                let Some(producer) = self.model.producers.by_name.get(PRODUCERS[which % 2]) else { return };
                 let Some((session, _)) = producer.sessions.iter().rev().nth(*back) else { return };
                 let own = std::mem::replace(&mut self.session, *session);
                 let step = self.step(what);
@@ -106,46 +107,49 @@ impl Pair {
                 self.send(&step);
                 self.sent.push(step);
             }
-            Act::Scan(count) => {
+            Action::Scan(count) => {
                 let Some(scan) = self.driver.state().scan() else { return };
-                let op = common::found(&scan, *count, |offset| {
+                let op = common::route_by_message(&scan, *count, |offset| {
                     let message = self.model.message(scan.topic, offset);
-                    (&message.subject, message.marked.then_some(("k", "v")), message.options)
+                    (&message.subject, message.has_header.then_some(("k", "v")), message.options)
                 });
-                let Op::Route { to, .. } = op else { return };
-                let (reply, effects) = self.driver.lead(op);
+                let Op::Backfill { to, .. } = op else { return };
+                let (reply, effects) = self.driver.run_leader(op);
                 assert_eq!(reply, Ok(Answer::Done));
-                self.model.scanned(scan.topic, scan.subscription, (scan.from, to));
-                self.model.finish();
+                self.model.apply_scan(scan.topic, scan.subscription, (scan.from, to));
+                self.model.finish_entry();
                 self.compare(&effects);
             }
-            Act::Compact => {
-                // Only these stories have no limits in bytes, for which the model needs messages of equal weight.
-                let sparse = || common::compacted_sparse(&self.driver).filter(|_| is_compacted(0, self.kind));
-                let Some(step) = common::compacted(&self.driver).or_else(sparse) else { return };
-                self.lead(&step);
+            Action::Compact => {
+                // Sparse compaction changes byte shares, which the model cannot follow. Only test cases with a
+                // compacted topic have no byte limits.
+                let sparse = || {
+                    common::sparse_compaction_proposal(&self.driver).filter(|_| is_compacted(0, self.variant))
+                };
+                let Some(step) = common::compaction_proposal(&self.driver).or_else(sparse) else { return };
+                self.apply_rewrite(&step);
             }
-            Act::Gather(parts_min) => {
-                let Some(step) = common::gathered_alike(&self.driver, *parts_min) else { return };
-                self.lead(&step);
+            Action::Merge(parts_min) => {
+                let Some(step) = common::padded_merge_proposal(&self.driver, *parts_min) else { return };
+                self.apply_rewrite(&step);
             }
-            Act::Clear => {
-                (0..2).for_each(|i| self.act(&Act::DeleteSubscription(i)));
-                (0..4).for_each(|i| self.act(&Act::Configure(i, 0)));
-                (0..4).for_each(|i| self.act(&Act::DeleteTopic(i)));
+            Action::Clear => {
+                (0..2).for_each(|i| self.act(&Action::DeleteSubscription(i)));
+                (0..4).for_each(|i| self.act(&Action::ConfigureTopic(i, 0)));
+                (0..4).for_each(|i| self.act(&Action::DeleteTopic(i)));
             }
             _ => {
-                let step = self.step(act);
+                let step = self.step(perform);
                 self.send(&step);
                 self.sent.push(step);
             }
         }
     }
 
-    pub(crate) fn step(&mut self, act: &Act) -> Step {
+    pub(crate) fn step(&mut self, act: &Action) -> Step {
         let consumer = |number: u64| ConsumerId { session: self.session, number };
         let op = match act {
-            Act::Publish(t, runs, mandatory) => {
+            Action::Publish(t, runs, mandatory) => {
                 let runs: Vec<(&str, u32)> = runs.iter().map(|(s, n)| (SUBJECTS[s % 3], *n)).collect();
                 let mut step = self.driver.publish_step(self.session, TOPICS[t % 4], &runs);
                 if let Op::Publish(publish) = &mut step.envelope.op {
@@ -153,30 +157,30 @@ impl Pair {
                 }
                 return step;
             }
-            Act::PublishWith(t, runs) => {
+            Action::PublishWith(t, runs) => {
                 let run = |(s, n, options): &(usize, u32, MessageOptions)| (SUBJECTS[s % 3], *n, *options);
                 let runs: Vec<_> = runs.iter().map(run).collect();
                 return self.driver.publish_with_step(self.session, TOPICS[t % 2], &runs);
             }
-            Act::Cancel(t, offset) => Op::Cancel { topic: topic(TOPICS[t % 2]), offset: *offset },
-            Act::PublishEach(parts) => {
-                return self.driver.publish_each_step(self.session, &named(parts));
+            Action::Cancel(t, offset) => Op::Cancel { topic: topic(TOPICS[t % 2]), offset: *offset },
+            Action::PublishEach(parts) => {
+                return self.driver.publish_each_step(self.session, &resolve_names(parts));
             }
-            Act::SettleHeld(held) => match self.held(held) {
+            Action::SettleHeld(held) => match self.held(held) {
                 Some((consumer, settlement)) => Op::Settle { consumer, settlements: vec![settlement] },
-                // Nobody holds anything.
+                // No lease exists to settle.
                 None => Op::Purge { subscription: sub(SUBSCRIPTIONS[0]) },
             },
-            Act::Commit(held, parts) => {
-                let settles = held.iter().filter_map(|held| self.committed(held)).collect();
-                let mut step = self.driver.commit_step(self.session, settles, &named(parts));
+            Action::Commit(held, parts) => {
+                let settles = held.iter().filter_map(|held| self.commit_settle_for(held)).collect();
+                let mut step = self.driver.commit_step(self.session, settles, &resolve_names(parts));
                 if let Op::Commit(commit) = &mut step.envelope.op {
                     commit.must_store = held.len() == 1;
                 }
                 return step;
             }
-            Act::CommitWith(held, messages) => {
-                let settles = held.iter().filter_map(|held| self.committed(held)).collect();
+            Action::CommitWith(held, messages) => {
+                let settles = held.iter().filter_map(|held| self.commit_settle_for(held)).collect();
                 let part = |(t, s, options): &(usize, usize, MessageOptions)| {
                     common::publish_with(TOPICS[t % 2], &[(SUBJECTS[s % 3], 1, *options)])
                 };
@@ -186,141 +190,149 @@ impl Pair {
                 }
                 return Step { fragment, ..self.driver.step(self.session, op) };
             }
-            Act::Topic(t, to) => {
-                Op::CreateTopic { topic: topic(TOPICS[t % 4]), config: topic_config(*t, *to, self.kind) }
+            Action::CreateTopic(t, to) => {
+                Op::CreateTopic { topic: topic(TOPICS[t % 4]), config: topic_config(*t, *to, self.variant) }
             }
-            Act::Configure(t, to) => {
-                // A topic that was made for dead letters keeps the settings that it was made with.
-                let t = if self.model.made.contains(TOPICS[t % 4]) { 2 } else { *t };
-                common::configure_topic(topic(TOPICS[t % 4]), topic_config(t, *to, self.kind))
+            Action::ConfigureTopic(t, to) => {
+                // An automatically created dead-letter topic keeps its initial settings.
+                let t = if self.model.auto_created.contains(TOPICS[t % 4]) { 2 } else { *t };
+                common::configure_topic(topic(TOPICS[t % 4]), topic_config(t, *to, self.variant))
             }
-            Act::BindTopic(from, to, f) => Op::BindTopic {
+            Action::BindTopic(from, to, f) => Op::BindTopic {
                 from: topic(TOPICS[2 + from % 2]),
                 to: topic(TOPICS[to % 4]),
                 filters: vec![Filter::parse(FILTERS[f % 3]).unwrap()],
             },
-            Act::UnbindTopic(from, to, f) => Op::UnbindTopic {
+            Action::UnbindTopic(from, to, f) => Op::UnbindTopic {
                 from: topic(TOPICS[2 + from % 2]),
                 to: topic(TOPICS[to % 4]),
                 filter: Filter::parse(FILTERS[f % 3]).unwrap(),
             },
-            Act::DeleteTopic(t) => Op::DeleteTopic { topic: topic(TOPICS[t % 4]) },
-            Act::Subscription(s, kind) => {
+            Action::DeleteTopic(t) => Op::DeleteTopic { topic: topic(TOPICS[t % 4]) },
+            Action::CreateSubscription(s, kind) => {
                 let create_topic = kind % 2 == 1;
                 Op::CreateSubscription {
                     subscription: sub(SUBSCRIPTIONS[s % 2]),
-                    config: config(*kind, self.kind),
+                    config: subscription_config(*kind, self.variant),
                     create_topic,
                 }
             }
-            Act::DeleteSubscription(s) => Op::DeleteSubscription { subscription: sub(SUBSCRIPTIONS[s % 2]) },
-            Act::Bind(t, s, f, start) => {
+            Action::DeleteSubscription(s) => {
+                Op::DeleteSubscription { subscription: sub(SUBSCRIPTIONS[s % 2]) }
+            }
+            Action::Bind(t, s, f, start) => {
                 let start = start.filter(|_| t % 4 == 1).map_or(Start::Latest, Start::Offset);
                 common::bind_from(TOPICS[t % 4], SUBSCRIPTIONS[s % 2], &[FILTERS[f % 5]], start)
             }
-            Act::Unbind(t, s, f) => Op::Unbind {
+            Action::Unbind(t, s, f) => Op::Unbind {
                 topic: topic(TOPICS[t % 4]),
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 selector: common::selector(FILTERS[f % 5]),
             },
-            Act::Attach(c, s, (credit, priority), (who, epoch)) => Op::Attach {
+            Action::Attach(c, s, (credit, priority), (number, epoch)) => Op::Attach {
                 consumer: consumer(*c),
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 credit: *credit,
                 priority: *priority,
-                identity: common::identity(*who, *epoch),
+                identity: common::identity(*number, *epoch),
             },
-            Act::Credit(c, credit) => Op::SetCredit { consumer: consumer(*c), credit: *credit },
-            Act::Detach(c, written) => Op::Detach { consumer: consumer(*c), written: *written },
-            Act::Settle(c, list) => Op::Settle { consumer: consumer(*c), settlements: list.clone() },
-            Act::Redrive(s, letters) => {
-                Op::Redrive { subscription: sub(SUBSCRIPTIONS[s % 2]), letters: letters.clone() }
+            Action::Credit(c, credit) => Op::SetCredit { consumer: consumer(*c), credit: *credit },
+            Action::Detach(c, written) => Op::Detach { consumer: consumer(*c), written: *written },
+            Action::Settle(c, list) => Op::Settle { consumer: consumer(*c), settlements: list.clone() },
+            Action::Redrive(s, letters) => {
+                Op::Redrive { subscription: sub(SUBSCRIPTIONS[s % 2]), numbers: letters.clone() }
             }
-            Act::RedriveToOrigin(s, positions) => {
+            Action::RedriveToOrigin(s, positions) => {
                 Op::RedriveToOrigin { subscription: sub(SUBSCRIPTIONS[s % 2]), positions: positions.clone() }
             }
-            Act::Discard(s, letters) => {
-                Op::Discard { subscription: sub(SUBSCRIPTIONS[s % 2]), letters: letters.clone() }
+            Action::Discard(s, letters) => {
+                Op::Discard { subscription: sub(SUBSCRIPTIONS[s % 2]), numbers: letters.clone() }
             }
-            Act::Purge(s) => Op::Purge { subscription: sub(SUBSCRIPTIONS[s % 2]) },
-            Act::Seek(s, to) => Op::Seek {
+            Action::Purge(s) => Op::Purge { subscription: sub(SUBSCRIPTIONS[s % 2]) },
+            Action::Seek(s, to) => Op::Seek {
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 to: match to {
-                    To::Latest => SeekTo::Start(Start::Latest),
-                    To::Offset(offset) => SeekTo::Start(Start::Offset(*offset)),
-                    To::Ago(ms) => {
+                    SeekChoice::Latest => SeekTo::Start(Start::Latest),
+                    SeekChoice::Offset(offset) => SeekTo::Start(Start::Offset(*offset)),
+                    SeekChoice::Ago(ms) => {
                         SeekTo::Start(Start::Time(Millis::new(self.driver.time.saturating_sub(*ms))))
                     }
-                    To::Mark(m) => SeekTo::Mark(mark(MARKS[m % 2])),
+                    SeekChoice::Mark(m) => SeekTo::Mark(mark(MARKS[m % 2])),
                 },
             },
-            Act::Mark(s, m) => Op::Mark { subscription: sub(SUBSCRIPTIONS[s % 2]), mark: mark(MARKS[m % 2]) },
-            Act::DeleteMark(s, m) => {
+            Action::Mark(s, m) => {
+                Op::Mark { subscription: sub(SUBSCRIPTIONS[s % 2]), mark: mark(MARKS[m % 2]) }
+            }
+            Action::DeleteMark(s, m) => {
                 Op::DeleteMark { subscription: sub(SUBSCRIPTIONS[s % 2]), mark: mark(MARKS[m % 2]) }
             }
-            Act::DeleteProducer(which) => {
+            Action::DeleteProducer(which) => {
                 Op::DeleteProducer { producer: common::producer(PRODUCERS[which % 2]) }
             }
-            Act::Close(revision) => Op::CloseShard { revision: *revision },
-            Act::Open(revision) => Op::OpenShard { revision: *revision, place: ShardPlace::ONLY },
-            Act::Expire
-            | Act::Clear
-            | Act::Tick(_)
-            | Act::Scan(_)
-            | Act::Compact
-            | Act::Gather(_)
-            | Act::OpenProducer(..)
-            | Act::Produce(..) => Op::Tick,
+            Action::Close(revision) => Op::CloseShard { revision: *revision },
+            Action::Open(revision) => Op::OpenShard { revision: *revision, place: ShardPlace::ONLY },
+            Action::RestartNode
+            | Action::Clear
+            | Action::Tick(_)
+            | Action::Scan(_)
+            | Action::Compact
+            | Action::Merge(_)
+            | Action::OpenProducer(..)
+            | Action::Produce(..) => Op::Tick,
         };
         self.driver.step(self.session, op)
     }
 
-    /// A part of what a consumer holds.
-    fn held(&self, held: &Held) -> Option<(ConsumerId, Settlement)> {
-        let holders = &self.model.holders;
-        let (id, _) = holders.iter().nth(held.consumer % holders.len().max(1))?;
+    /// Builds a settlement from an existing lease, if the chosen consumer has one.
+    fn held(&self, settlement_for: &LeaseChoice) -> Option<(ConsumerId, Settlement)> {
+        let holders = &self.model.consumers;
+        let (id, _) = holders.iter().nth(settlement_for.consumer % holders.len().max(1))?;
         let leases = self.driver.state().leases_of(*id);
-        let lease = leases.get(held.lease % leases.len().max(1))?;
-        let first = lease.position + held.skip % lease.count;
-        let last = lease.position + lease.count - 1 + held.beyond;
-        let (attempt, verdict) = (lease.attempt + u32::from(!held.right), held.verdict);
+        let lease = leases.get(settlement_for.lease % leases.len().max(1))?;
+        let first = lease.position + settlement_for.skip % lease.count;
+        let last = lease.position + lease.count - 1 + settlement_for.beyond;
+        let (attempt, verdict) =
+            (lease.attempt + u32::from(!settlement_for.correct_attempt), settlement_for.verdict);
         Some((*id, Settlement { first, last, attempt, verdict }))
     }
 
-    /// The same for a commit; of a consumer that has no identity, what nobody can commit.
-    fn committed(&self, held: &Held) -> Option<CommitSettle> {
+    /// Like [`Self::settlement_for`], for a commit. A consumer without an identity gets an unknown token, so the commit
+    /// is refused.
+    fn commit_settle_for(&self, held: &LeaseChoice) -> Option<CommitSettle> {
         let (id, settlement) = self.held(held)?;
-        let holder = &self.model.holders[&id];
+        let holder = &self.model.consumers[&id];
         Some(CommitSettle {
-            subscription: sub(holder.queue),
+            subscription: sub(holder.subscription),
             token: holder.identity.map_or([9; ConsumerIdentity::TOKEN_BYTES], |identity| identity.token),
             epoch: holder.identity.map_or(0, |identity| identity.epoch),
             settlements: vec![settlement],
         })
     }
 
-    /// One entry with one numbered operation: the model must answer alike.
+    /// Applies an entry with one session operation, and checks that the model gives the same reply.
     pub(crate) fn send(&mut self, step: &Step) {
         if matches!(step.envelope.op, Op::Seek { .. }) {
-            self.note_gone();
+            self.record_unretained();
         }
         let (reply, effects) = self.driver.run_step(step);
         let log_id = self.driver.machine.applied().unwrap();
-        let Origin::Session { session, sequence } = step.envelope.origin else { panic!("not numbered") };
+        let Origin::Session { session, sequence } = step.envelope.origin else {
+            panic!("no sequence number")
+        };
         let nth = usize::try_from(sequence - 1).unwrap();
-        let expected = match self.model.answers.get(&session).map(|a| (a.len() as u64, a.get(nth))) {
+        let expected = match self.model.replies.get(&session).map(|a| (a.len() as u64, a.get(nth))) {
             None => Err(self.model.producers.reason(session)),
             Some((_, Some(first))) => {
-                assert_eq!(&reply, first, "a repeat gets the first answer");
+                assert_eq!(&reply, first, "a retry must get the original result");
                 return self.compare(&effects);
             }
             Some((last, None)) if sequence > last + 1 => Err(Reason::SequenceGap),
             Some(_) => {
                 (self.model.now, self.model.entry) = (self.driver.time, log_id);
                 let expected = self.model.perform(&step.envelope.op);
-                self.model.finish();
-                self.model.producers.see(session, self.driver.time);
-                self.model.answers.entry(session).or_default().push(reply.clone());
+                self.model.finish_entry();
+                self.model.producers.touch(session, self.driver.time);
+                self.model.replies.entry(session).or_default().push(reply.clone());
                 expected
             }
         };
@@ -334,7 +346,7 @@ impl Pair {
             other => other,
         };
         assert_eq!(
-            reply.map(without_texts).map_err(|refusal| refusal.reason),
+            reply.map(with_placeholder_errors).map_err(|refusal| refusal.reason()),
             expected.map(with_log_id),
             "{:?}",
             step.envelope.op
@@ -342,18 +354,18 @@ impl Pair {
         self.compare(&effects);
     }
 
-    /// The leader writes something anew, of which nobody else notices anything.
-    fn lead(&mut self, step: &Step) {
+    /// Applies a compaction or merge, which must not change any observable state.
+    fn apply_rewrite(&mut self, step: &Step) {
         let (reply, effects) = self.driver.run_step(step);
         assert_eq!(reply, Ok(Answer::Done));
         self.model.now = self.driver.time;
-        self.model.finish();
+        self.model.finish_entry();
         self.compare(&effects);
     }
 
-    /// Of each key of the compacted topic the newest message is kept.
-    pub(crate) fn compare_newest(&self) {
-        if !is_compacted(0, self.kind) || self.model.made.contains(TOPICS[0]) {
+    /// Checks that the compacted topic retains the newest message of each key.
+    pub(crate) fn check_newest_per_key(&self) {
+        if !is_compacted(0, self.variant) || self.model.auto_created.contains(TOPICS[0]) {
             return;
         }
         let Some((topic, stored)) = self.model.topics.get(TOPICS[0]) else { return };
@@ -361,31 +373,33 @@ impl Pair {
         for (at, message) in stored.iter().enumerate() {
             let key = message.options.key;
             let newest = key.is_some() && !stored[at + 1..].iter().any(|later| later.options.key == key);
-            assert!(!newest || state.locate(*topic, at as u64, 1).len() == 1, "the newest of {key:?}, {at}");
+            assert!(!newest || state.locate(*topic, at as u64, 1).len() == 1, "{key:?} lost offset {at}");
         }
     }
 
-    /// What the topics keep no more: which blocks that are is the machine's to say.
-    fn note_gone(&mut self) {
+    /// Tells the model which messages the topics no longer retain. The model has no blocks, so it cannot compute this.
+    fn record_unretained(&mut self) {
         let state = self.driver.state();
         for (topic, stored) in self.model.topics.values() {
-            let gone = (0..stored.len() as u64).filter(|offset| state.locate(*topic, *offset, 1).is_empty());
-            self.model.gone.extend(gone.map(|offset| (*topic, offset)));
+            let unretained =
+                (0..stored.len() as u64).filter(|offset| state.locate(*topic, *offset, 1).is_empty());
+            self.model.unretained.extend(unretained.map(|offset| (*topic, offset)));
         }
     }
 }
 
-/// One of them keeps everything, and has a past; those that pass messages on may have an alternate topic.
-fn topic_config(which: usize, alternate: usize, kind: usize) -> TopicConfig {
+/// Settings of topic number `which`. Topic `u` retains everything, so subscriptions can start in its past. The
+/// forwarding topics may have an alternate topic.
+fn topic_config(which: usize, alternate: usize, variant: usize) -> TopicConfig {
     let retention_bytes = (which % 4 == 1).then_some(u64::MAX);
     let to = [None, Some("t"), Some("u"), Some("v"), Some("w")][alternate % 5].filter(|_| which % 4 > 1);
-    // One of them lets nothing wait for ever, in every second story.
-    let ttl = (which.is_multiple_of(4) && kind % 2 == 1).then_some(Duration::from_secs(9));
+    // Topic `t` has a TTL in every second test case.
+    let ttl = (which.is_multiple_of(4) && variant % 2 == 1).then_some(Duration::from_secs(9));
     let alternate_topic = to.map(topic);
-    // One knows messages by their ids, for a while that may be changed.
+    // Topic `u` deduplicates by message id, with a window that can change.
     let windows = [None, Some(2_500), Some(40_000)].map(|ms| ms.map(Duration::from_millis));
     let message_id_window = windows[alternate % 3].filter(|_| which % 4 == 1);
-    let compacted = is_compacted(which, kind);
+    let compacted = is_compacted(which, variant);
     TopicConfig {
         retention_bytes,
         ttl,
@@ -396,17 +410,18 @@ fn topic_config(which: usize, alternate: usize, kind: usize) -> TopicConfig {
     }
 }
 
-/// The first topic, in every third story.
-fn is_compacted(which: usize, kind: usize) -> bool {
-    which.is_multiple_of(4) && kind.is_multiple_of(3)
+/// Whether a topic is compacted: only the first topic, in every third test case.
+fn is_compacted(which: usize, variant: usize) -> bool {
+    which.is_multiple_of(4) && variant.is_multiple_of(3)
 }
 
-/// Settings of subscriptions, the wrong ones too.
-/// Six settings of each kind, most of them shared; half of them have a limit. Of bytes it is none where a topic is compacted: a
-/// message that is written anew does not lie with the same others any more, and its share is another one.
-fn config(which: usize, story: usize) -> SubscriptionConfig {
-    let mut backlog = backlog(which);
-    if is_compacted(0, story) && backlog.bytes_max.take().is_some() {
+/// Variant `which` of the subscription settings. Some variants are invalid.
+///
+/// There are six variants for each kind of subscription, each with and without a backlog limit. Test cases with a
+/// compacted topic have no byte limit, because compaction changes a message's share of its block.
+fn subscription_config(which: usize, case_variant: usize) -> SubscriptionConfig {
+    let mut backlog = backlog_limit(which);
+    if is_compacted(0, case_variant) && backlog.bytes_max.take().is_some() {
         backlog.messages_max = backlog.messages_max.or(Some(3));
     }
     let which = which % 24;
@@ -421,8 +436,8 @@ fn config(which: usize, story: usize) -> SubscriptionConfig {
         _ => (None, Backoff::None, None),
     };
     let dead_letter_topic = dead.map(topic);
-    // Where a topic is compacted, the share of a message in its block changes, see above.
-    let bytes_max = if is_compacted(0, story) { u64::MAX } else { 3 * MESSAGE_BYTES - 7 };
+    // No byte limit with a compacted topic, for the reason above.
+    let bytes_max = if is_compacted(0, case_variant) { u64::MAX } else { 3 * MESSAGE_BYTES - 7 };
     let dead_letters = match which % 5 {
         0 => DeadLetterLimits { messages_max: 0, ..DeadLetterLimits::default() },
         1 => DeadLetterLimits { messages_max: 2, age: ms(7_000), ..DeadLetterLimits::default() },
@@ -442,8 +457,8 @@ fn config(which: usize, story: usize) -> SubscriptionConfig {
     }
 }
 
-/// Limits of all kinds, the wrong ones too.
-fn backlog(which: usize) -> BacklogLimit {
+/// Variant `which` of the backlog limit. Some variants are invalid.
+fn backlog_limit(which: usize) -> BacklogLimit {
     if which < 24 {
         return BacklogLimit::default();
     }
@@ -460,9 +475,12 @@ fn backlog(which: usize) -> BacklogLimit {
     BacklogLimit { messages_max, bytes_max, when_full }
 }
 
-/// The model knows reasons, and no texts.
-fn without_texts(answer: Answer) -> Answer {
+/// Replaces the errors of single topics, because the model predicts only their reasons.
+fn with_placeholder_errors(answer: Answer) -> Answer {
     let Answer::PublishedEach { mut outcomes, log_id } = answer else { return answer };
-    outcomes.iter_mut().filter_map(|o| o.as_mut().err()).for_each(|refusal| refusal.message.clear());
+    outcomes
+        .iter_mut()
+        .filter_map(|o| o.as_mut().err())
+        .for_each(|error| *error = placeholder_error(error.reason()));
     Answer::PublishedEach { outcomes, log_id }
 }

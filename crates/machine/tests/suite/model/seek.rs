@@ -1,15 +1,16 @@
-//! The model's part of moving a subscription, and of remembering where it was.
+//! Seeks and marks in the model. A seek moves a subscription to another offset; a mark saves its offsets for a later
+//! seek.
 
 use crate::model::pair::{MARKS, SUBSCRIPTIONS};
-use crate::model::queue::{Message, Place};
-use crate::model::shard::{Model, known};
+use crate::model::shard::{Model, static_name};
+use crate::model::subscription::{Message, MessageState};
 use quorate_machine::{Answer, SeekTo, Start};
 use quorate_types::{Reason, TopicId};
 
 impl Model {
     /// Topics that are bound to a subscription, in the order in which they were created.
-    fn bound(&self, name: &str) -> Vec<(TopicId, &'static str)> {
-        let queue = &self.queues[name];
+    fn bound_topics(&self, name: &str) -> Vec<(TopicId, &'static str)> {
+        let queue = &self.subscriptions[name];
         let bound = |topic: &&'static str| queue.bindings.keys().any(|(t, _)| t == topic);
         let topics =
             self.topics.iter().filter(|(topic, _)| bound(topic)).map(|(topic, (id, _))| (*id, *topic));
@@ -19,8 +20,8 @@ impl Model {
     }
 
     pub(crate) fn seek(&mut self, name: &'static str, to: &SeekTo) -> Result<Answer, Reason> {
-        self.queue(name)?;
-        let topics = self.bound(name);
+        self.subscription_mut(name)?;
+        let topics = self.bound_topics(name);
         let mut starts = Vec::new();
         for (id, topic) in &topics {
             let next = self.topics[topic].1.len() as u64;
@@ -34,12 +35,12 @@ impl Model {
                 SeekTo::Start(Start::Time(time)) => {
                     let late = |offset: &u64| {
                         let place = (*id, *offset);
-                        !self.gone.contains(&place) && self.stored[&place] >= time.get()
+                        !self.unretained.contains(&place) && self.timestamps[&place] >= time.get()
                     };
                     (0..next).find(late).unwrap_or(next)
                 }
                 SeekTo::Mark(mark) => {
-                    let marks = &self.queues[name].marks;
+                    let marks = &self.subscriptions[name].marks;
                     let offsets = marks.get(mark.as_str()).ok_or(Reason::MarkNotFound)?;
                     offsets.get(id).copied().unwrap_or(next)
                 }
@@ -48,63 +49,64 @@ impl Model {
         if topics.is_empty() {
             match to {
                 SeekTo::Start(Start::Offset(_)) => return Err(Reason::InvalidArgument),
-                SeekTo::Mark(mark) if !self.queues[name].marks.contains_key(mark.as_str()) => {
+                SeekTo::Mark(mark) if !self.subscriptions[name].marks.contains_key(mark.as_str()) => {
                     return Err(Reason::MarkNotFound);
                 }
                 _ => {}
             }
         }
-        let mut messages = self.keep_returned(name, &topics);
-        let queue = self.queue(name)?;
-        for message in queue.messages.iter_mut().filter(|m| m.place.is_unsettled()) {
-            message.place = Place::Purged;
+        let mut messages = self.dead_letter_redriven(name, &topics);
+        let queue = self.subscription_mut(name)?;
+        for message in queue.messages.iter_mut().filter(|m| m.state.is_unsettled()) {
+            message.state = MessageState::Purged;
             messages += 1;
         }
         for ((_, topic), start) in topics.into_iter().zip(starts) {
-            let queue = self.queue(name)?;
+            let queue = self.subscription_mut(name)?;
             let bindings = queue.bindings.iter_mut().filter(|((t, _), _)| *t == topic);
             bindings.for_each(|(_, from)| *from = start);
             queue.cursors.insert(topic, start);
-            self.catch_up(name, topic);
+            self.backfill(name, topic);
         }
         Ok(Answer::Purged { messages })
     }
 
-    /// Messages that returned from a dead-letter topic become dead letters: first the ready ones, then the delayed, then the leased.
-    fn keep_returned(&mut self, name: &'static str, bound: &[(TopicId, &'static str)]) -> u64 {
-        let queue = &self.queues[name];
-        let returned = |(position, message): (usize, &Message)| {
-            let (by, reason, ..) = *self.letters.get(&(message.topic, message.offset))?.deaths.first()?;
-            let (turn, attempts) = match message.place {
-                Place::Ready { attempts } => (0, attempts),
-                Place::Delayed { attempts, .. } => (1, attempts),
-                Place::Leased { attempt, .. } => (2, attempt),
+    /// Turns messages that were redriven from a dead-letter topic into dead letters, because a seek cannot deliver them
+    /// again. Ready messages are first, then delayed, then leased. Returns their number.
+    fn dead_letter_redriven(&mut self, name: &'static str, bound: &[(TopicId, &'static str)]) -> u64 {
+        let queue = &self.subscriptions[name];
+        let redriven = |(position, message): (usize, &Message)| {
+            let (by, reason, ..) = *self.provenance.get(&(message.topic, message.offset))?.deaths.first()?;
+            let (rank, attempts) = match message.state {
+                MessageState::Ready { attempts } => (0, attempts),
+                MessageState::Delayed { attempts, .. } => (1, attempts),
+                MessageState::Leased { attempt, .. } => (2, attempt),
                 _ => return None,
             };
             let is_unbound = bound.iter().all(|(topic, _)| *topic != message.topic);
             let is_kept = by == name && is_unbound && queue.config.dead_letters.messages_max > 0;
-            is_kept.then_some((turn, position, attempts, reason))
+            is_kept.then_some((rank, position, attempts, reason))
         };
-        let mut returned: Vec<_> = queue.messages.iter().enumerate().filter_map(returned).collect();
-        returned.sort_by_key(|(turn, ..)| *turn);
-        for (_, position, attempts, reason) in &returned {
-            self.keep_dead(name, *position, *attempts, *reason);
+        let mut redriven: Vec<_> = queue.messages.iter().enumerate().filter_map(redriven).collect();
+        redriven.sort_by_key(|(rank, ..)| *rank);
+        for (_, position, attempts, reason) in &redriven {
+            self.retain_dead_letter(name, *position, *attempts, *reason);
         }
-        returned.len() as u64
+        redriven.len() as u64
     }
 
     pub(crate) fn mark(&mut self, name: &str, mark: &str) -> Result<Answer, Reason> {
-        let name = known(&SUBSCRIPTIONS, name);
-        self.queue(name)?;
-        let queue = &self.queues[name];
+        let name = static_name(&SUBSCRIPTIONS, name);
+        self.subscription_mut(name)?;
+        let queue = &self.subscriptions[name];
         let oldest = |(id, topic): (TopicId, &'static str)| {
-            let unsettled = queue.messages.iter().filter(|m| m.topic == id && m.place.is_unsettled());
-            let ahead = queue.cursors.get(topic).copied();
-            let oldest = unsettled.map(|m| m.offset).chain(ahead).min();
+            let unsettled = queue.messages.iter().filter(|m| m.topic == id && m.state.is_unsettled());
+            let cursor = queue.cursors.get(topic).copied();
+            let oldest = unsettled.map(|m| m.offset).chain(cursor).min();
             (id, oldest.unwrap_or(self.topics[topic].1.len() as u64))
         };
-        let offsets = self.bound(name).into_iter().map(oldest).collect();
-        self.queue(name)?.marks.insert(known(&MARKS, mark), offsets);
+        let offsets = self.bound_topics(name).into_iter().map(oldest).collect();
+        self.subscription_mut(name)?.marks.insert(static_name(&MARKS, mark), offsets);
         Ok(Answer::Done)
     }
 }

@@ -1,74 +1,74 @@
-//! The model: what becomes of each message, one by one.
+//! The model of a shard: its state, and the operations that have no module of their own.
 
 use crate::common;
 use crate::model::backlog;
-use crate::model::message_ids::Ids;
-use crate::model::onward::Stored;
+use crate::model::message_ids::MessageIds;
 use crate::model::pair::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::producers::Producers;
-use crate::model::queue::{Message, Place, Queue, is_held};
-use crate::model::returns::{Letter, completes};
+use crate::model::requeue::{ExpectedProvenance, completes};
+use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
+use crate::model::topics::StoredMessage;
 use quorate_machine::{
-    Answer, Appended, Backoff, Commit, ConsumerIdentity, Deletion, Op, Reply, RunView, Settlement, Start,
-    SubscriptionConfig, SubscriptionKind, TopicConfig, Verdict, WhenFull,
+    Answer, Appended, Backoff, Commit, ConsumerIdentity, Deletion, Op, OpError, Reply, RunView, Settlement,
+    Start, SubscriptionConfig, SubscriptionKind, TopicConfig, Verdict, WhenFull,
 };
-use quorate_types::{ConsumerId, LogId, Reason, Refusal, Selector, SessionId, SubscriptionId, TopicId};
+use quorate_types::{ConsumerId, LogId, Reason, Selector, SessionId, SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]
-pub(crate) struct Holder {
-    pub(crate) queue: &'static str,
+pub(crate) struct ModelConsumer {
+    pub(crate) subscription: &'static str,
     pub(crate) credit: u64,
     pub(crate) granted: u64,
     /// Whether it has held more than one message since it last held none.
     pub(crate) held_several: bool,
     pub(crate) identity: Option<ConsumerIdentity>,
     pub(crate) priority: i32,
-    /// Its number in the order of attaching; one that comes back keeps it.
-    pub(crate) place: u64,
+    /// The consumer's rank in the order of attaching. A takeover keeps the rank.
+    pub(crate) attach_order: u64,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct Model {
-    /// With all their messages.
-    pub(crate) topics: BTreeMap<&'static str, (TopicId, Vec<Stored>)>,
-    /// The entry that is applied.
+    /// The id and all messages of each topic.
+    pub(crate) topics: BTreeMap<&'static str, (TopicId, Vec<StoredMessage>)>,
+    /// The log id of the entry that is being applied.
     pub(crate) entry: LogId,
-    pub(crate) ids: Ids,
-    /// Times to live of topics that have one.
+    pub(crate) ids: MessageIds,
+    /// The TTL in milliseconds of each topic that has one.
     pub(crate) ttl: BTreeMap<&'static str, u64>,
-    /// What came back of a key in this entry: what is later in it follows.
-    pub(crate) returned: Vec<(&'static str, usize)>,
-    /// From, to, and the filter.
-    pub(crate) onward: BTreeSet<(&'static str, &'static str, &'static str)>,
+    /// The (subscription, position) of each keyed message requeued in this entry. Later leases of its key are revoked.
+    pub(crate) requeued: Vec<(&'static str, usize)>,
+    /// Bindings between topics: (source, target, filter).
+    pub(crate) topic_bindings: BTreeSet<(&'static str, &'static str, &'static str)>,
     pub(crate) alternates: BTreeMap<&'static str, &'static str>,
     pub(crate) last_subscription: u64,
     /// Positions that deleted subscriptions have used.
     pub(crate) used_positions: usize,
-    pub(crate) queues: BTreeMap<&'static str, Queue>,
-    pub(crate) holders: BTreeMap<ConsumerId, Holder>,
-    pub(crate) answers: BTreeMap<SessionId, Vec<Reply>>,
+    pub(crate) subscriptions: BTreeMap<&'static str, ModelSubscription>,
+    pub(crate) consumers: BTreeMap<ConsumerId, ModelConsumer>,
+    pub(crate) replies: BTreeMap<SessionId, Vec<Reply>>,
     pub(crate) producers: Producers,
     pub(crate) last_topic: u64,
-    /// A commit is being done: what it has for one subscription counts together.
+    /// Whether a commit is being applied. All its publishes count together against a backlog limit.
     pub(crate) committing: bool,
-    /// Topics that were made for dead letters: with settings of their own.
-    pub(crate) made: BTreeSet<&'static str>,
-    /// Topics that keep messages that nobody has to settle.
+    /// Dead-letter topics that were created automatically, with special settings.
+    pub(crate) auto_created: BTreeSet<&'static str>,
+    /// Topics with retention, which also keep messages that no subscription needs.
     pub(crate) retained: BTreeSet<&'static str>,
     /// Topics that keep the newest message of each key.
     pub(crate) compacted: BTreeSet<&'static str>,
     pub(crate) now: u64,
-    /// When a message was stored.
-    pub(crate) stored: BTreeMap<(TopicId, u64), u64>,
-    /// Messages that their topic kept no more when a subscription was moved.
-    pub(crate) gone: BTreeSet<(TopicId, u64)>,
-    pub(crate) letters: BTreeMap<(TopicId, u64), Letter>,
+    /// The timestamp of each message.
+    pub(crate) timestamps: BTreeMap<(TopicId, u64), u64>,
+    /// Messages that their topic no longer retained at the time of a seek.
+    pub(crate) unretained: BTreeSet<(TopicId, u64)>,
+    pub(crate) provenance: BTreeMap<(TopicId, u64), ExpectedProvenance>,
     /// The highest revision at which the shard was closed or opened, and whether it is closed.
     pub(crate) closing: (u64, bool),
 }
 
-pub(crate) fn known(names: &[&'static str], name: &str) -> &'static str {
+pub(crate) fn static_name(names: &[&'static str], name: &str) -> &'static str {
     names.iter().find(|n| **n == name).copied().unwrap()
 }
 
@@ -82,27 +82,27 @@ impl Model {
                 Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded })
             }
             Op::PublishEach(publishes) => {
-                let refused = |reason| Refusal::new(reason, "");
-                let outcomes = publishes.iter().map(|p| self.publish(&p).map_err(refused)).collect();
+                let outcomes =
+                    publishes.iter().map(|p| self.publish(&p).map_err(placeholder_error)).collect();
                 Ok(Answer::PublishedEach { outcomes, log_id: LogId::default() })
             }
             Op::Commit(commit) => self.commit(commit),
             Op::CreateTopic { topic, config } => self.create_topic(topic, config),
             Op::ConfigureTopic { topic, settings, .. } => {
-                // The stories name all settings, and never shorten a retention.
+                // The test cases name all settings, and never shorten a retention.
                 self.configure_topic(topic, &TopicConfig::default().with(settings))?;
                 Ok(Answer::Configured(Deletion::default()))
             }
             Op::BindTopic { from, to, filters } => self.bind_topic(from.as_str(), to.as_str(), &filters[0]),
             Op::UnbindTopic { from, to, filter } => self.unbind_topic(from.as_str(), to.as_str(), filter),
-            Op::DeleteTopic { topic } => self.delete_topic(known(&TOPICS, topic.as_str())),
+            Op::DeleteTopic { topic } => self.delete_topic(static_name(&TOPICS, topic.as_str())),
             Op::CreateSubscription { subscription, config, create_topic } => {
                 self.create_subscription(subscription.as_str(), config, *create_topic)
             }
             Op::DeleteSubscription { subscription } => {
-                let name = known(&SUBSCRIPTIONS, subscription.as_str());
-                self.holders.retain(|_, h| h.queue != name);
-                let queue = self.queues.remove(name).ok_or(Reason::SubscriptionNotFound)?;
+                let name = static_name(&SUBSCRIPTIONS, subscription.as_str());
+                self.consumers.retain(|_, h| h.subscription != name);
+                let queue = self.subscriptions.remove(name).ok_or(Reason::SubscriptionNotFound)?;
                 self.used_positions = self.used_positions.max(queue.messages.len());
                 Ok(Answer::Done)
             }
@@ -111,13 +111,13 @@ impl Model {
             }
             Op::Unbind { topic, subscription, selector } => {
                 let binding = self.binding(topic.as_str(), selector);
-                let queue = self.queue(subscription.as_str())?;
+                let queue = self.subscription_mut(subscription.as_str())?;
                 let binding = binding?;
                 queue.bindings.remove(&binding).ok_or(Reason::BindingNotFound)?;
                 if !queue.bindings.keys().any(|(t, _)| *t == binding.0) {
                     queue.cursors.remove(binding.0);
                 }
-                self.wait_for_headers(known(&SUBSCRIPTIONS, subscription.as_str()), binding.0);
+                self.update_backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), binding.0);
                 Ok(Answer::Done)
             }
             Op::Attach { consumer, subscription, credit, priority, identity } => {
@@ -125,7 +125,7 @@ impl Model {
             }
             Op::SetCredit { consumer, credit } => {
                 check_credit((*credit).max(1))?;
-                let holder = self.holders.get_mut(consumer).ok_or(Reason::ConsumerNotFound)?;
+                let holder = self.consumers.get_mut(consumer).ok_or(Reason::ConsumerNotFound)?;
                 holder.credit = u64::from(*credit);
                 Ok(Answer::Done)
             }
@@ -134,11 +134,11 @@ impl Model {
                 Ok(Answer::Done)
             }
             Op::Settle { consumer, settlements } => {
-                let queue = self.holders.get(consumer).ok_or(Reason::ConsumerNotFound)?.queue;
+                let queue = self.consumers.get(consumer).ok_or(Reason::ConsumerNotFound)?.subscription;
                 check_delays(settlements.iter())?;
                 let settle = |s: &Settlement| {
                     if completes(s.verdict) {
-                        self.take_back_overtaken();
+                        self.revoke_out_of_order_leases();
                     }
                     self.settle(queue, *consumer, s)
                 };
@@ -147,24 +147,26 @@ impl Model {
             }
             Op::Purge { subscription } => {
                 let mut purged = 0;
-                for message in &mut self.queue(subscription.as_str())?.messages {
-                    if matches!(message.place, Place::Ready { .. } | Place::Delayed { .. }) {
-                        message.place = Place::Purged;
+                for message in &mut self.subscription_mut(subscription.as_str())?.messages {
+                    if matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. }) {
+                        message.state = MessageState::Purged;
                         purged += 1;
                     }
                 }
                 Ok(Answer::Purged { messages: purged })
             }
-            Op::Redrive { subscription, letters } => self.redrive(subscription.as_str(), letters),
+            Op::Redrive { subscription, numbers } => self.redrive(subscription.as_str(), numbers),
             Op::RedriveToOrigin { subscription, positions } => {
                 self.redrive_to_origin(subscription.as_str(), positions)
             }
-            Op::Discard { subscription, letters } => self.discard(subscription.as_str(), letters),
-            Op::Cancel { topic, offset } => self.cancel(known(&TOPICS, topic.as_str()), *offset),
-            Op::Seek { subscription, to } => self.seek(known(&SUBSCRIPTIONS, subscription.as_str()), to),
+            Op::Discard { subscription, numbers } => self.discard(subscription.as_str(), numbers),
+            Op::Cancel { topic, offset } => self.cancel(static_name(&TOPICS, topic.as_str()), *offset),
+            Op::Seek { subscription, to } => {
+                self.seek(static_name(&SUBSCRIPTIONS, subscription.as_str()), to)
+            }
             Op::Mark { subscription, mark } => self.mark(subscription.as_str(), mark.as_str()),
             Op::DeleteMark { subscription, mark } => {
-                let marks = &mut self.queue(subscription.as_str())?.marks;
+                let marks = &mut self.subscription_mut(subscription.as_str())?.marks;
                 marks.remove(mark.as_str()).map(|_| Answer::Done).ok_or(Reason::MarkNotFound)
             }
             Op::DeleteProducer { producer } => self.delete_producer(producer),
@@ -174,29 +176,30 @@ impl Model {
         }
     }
 
-    pub(crate) fn queue(&mut self, name: &str) -> Result<&mut Queue, Reason> {
-        self.queues.get_mut(name).ok_or(Reason::SubscriptionNotFound)
+    pub(crate) fn subscription_mut(&mut self, name: &str) -> Result<&mut ModelSubscription, Reason> {
+        self.subscriptions.get_mut(name).ok_or(Reason::SubscriptionNotFound)
     }
 
     fn binding(&self, topic: &str, selector: &Selector) -> Result<(&'static str, &'static str), Reason> {
-        let topic = known(&TOPICS, topic);
+        let topic = static_name(&TOPICS, topic);
         let filter = FILTERS.into_iter().find(|text| common::selector(text) == *selector).unwrap();
         self.topics.get(topic).map(|_| (topic, filter)).ok_or(Reason::TopicNotFound)
     }
 
     fn bind(&mut self, topic: &str, name: &str, selector: &Selector, start: Start) -> Result<Answer, Reason> {
         let binding = self.binding(topic, selector);
-        self.queue(name)?;
+        self.subscription_mut(name)?;
         let (topic, filter) = binding?;
-        if self.queue(name)?.config.dead_letter_topic.as_ref().is_some_and(|t| t.as_str() == topic) {
+        if self.subscription_mut(name)?.config.dead_letter_topic.as_ref().is_some_and(|t| t.as_str() == topic)
+        {
             return Err(Reason::InvalidArgument);
         }
-        let limit = self.queue(name)?.config.backlog;
-        if limit.is_some() && limit.when_full == WhenFull::RejectPublish && filter.contains('{') {
+        let limit = self.subscription_mut(name)?.config.backlog;
+        if limit.is_set() && limit.when_full == WhenFull::RejectPublish && filter.contains('{') {
             return Err(Reason::InvalidArgument);
         }
         let next = self.topics[topic].1.len() as u64;
-        let queue = self.queue(name)?;
+        let queue = self.subscription_mut(name)?;
         if queue.bindings.contains_key(&(topic, filter)) {
             return Ok(Answer::Done);
         }
@@ -211,92 +214,98 @@ impl Model {
         if first {
             queue.cursors.insert(topic, from);
         }
-        self.wait_for_headers(known(&SUBSCRIPTIONS, name), topic);
+        self.update_backfill(static_name(&SUBSCRIPTIONS, name), topic);
         Ok(Answer::Done)
     }
 
-    /// Filters changed: what looks at headers has a cursor.
-    fn wait_for_headers(&mut self, name: &'static str, topic: &'static str) {
+    /// Updates the backfill after a change of filters. A subscription that selects by headers always has a cursor.
+    fn update_backfill(&mut self, name: &'static str, topic: &'static str) {
         let end = self.topics[topic].1.len() as u64;
-        let queue = self.queues.get_mut(name).unwrap();
-        if queue.looks_at_headers(topic) {
+        let queue = self.subscriptions.get_mut(name).unwrap();
+        if queue.selects_by_headers(topic) {
             queue.cursors.entry(topic).or_insert(end);
         }
-        self.catch_up(name, topic);
+        self.backfill(name, topic);
     }
 
-    /// Goes on with a cursor until messages have to be looked at.
-    pub(crate) fn catch_up(&mut self, name: &'static str, topic: &'static str) {
+    /// Advances a backfill cursor until it reaches the end or a message that the leader must scan.
+    pub(crate) fn backfill(&mut self, name: &'static str, topic: &'static str) {
         let Some((id, stored)) = self.topics.get(topic) else { return };
         let (ttl, now) = (self.ttl.get(topic).copied(), self.now);
-        let Some(queue) = self.queues.get_mut(name) else { return };
+        let Some(queue) = self.subscriptions.get_mut(name) else { return };
         while let Some(at) = queue.cursors.get(topic).copied() {
             if at >= stored.len() as u64 {
-                if !queue.looks_at_headers(topic) {
+                if !queue.selects_by_headers(topic) {
                     queue.cursors.remove(topic);
                 }
                 return;
             }
-            if self.gone.contains(&(*id, at)) {
+            if self.unretained.contains(&(*id, at)) {
                 queue.cursors.insert(topic, at + 1);
                 continue;
             }
             let mut begun =
                 queue.bindings.iter().filter(|((t, _), from)| *t == topic && **from <= at).peekable();
             let next = &stored[usize::try_from(at).unwrap()];
-            let looks = next.timed || (queue.looks_at_options() && !next.letter);
-            if begun.peek().is_some() && (looks || !begun.any(|((_, filter), _)| *filter == "#")) {
+            let needs_scan = next.timed || (queue.needs_options() && !next.is_dead_letter);
+            if begun.peek().is_some() && (needs_scan || !begun.any(|((_, filter), _)| *filter == "#")) {
                 return;
             }
-            queue.pass(*id, topic, next, (ttl, now));
+            queue.advance_cursor(*id, topic, next, (ttl, now));
         }
     }
 
-    /// The leader has looked through this.
-    pub(crate) fn scanned(&mut self, topic: TopicId, subscription: SubscriptionId, (from, to): (u64, u64)) {
+    /// Applies the leader's scan of the offsets `from..to`.
+    pub(crate) fn apply_scan(
+        &mut self,
+        topic: TopicId,
+        subscription: SubscriptionId,
+        (from, to): (u64, u64),
+    ) {
         let (name, (_, stored)) = self.topics.iter().find(|(_, (id, _))| *id == topic).unwrap();
         let (ttl, now) = (self.ttl.get(name).copied(), self.now);
-        let (queue, state) = self.queues.iter_mut().find(|(_, q)| q.id == subscription).unwrap();
+        let (queue, state) = self.subscriptions.iter_mut().find(|(_, q)| q.id == subscription).unwrap();
         assert_eq!(state.cursors[name], from);
         for offset in from..to {
-            if self.gone.contains(&(topic, offset)) {
+            if self.unretained.contains(&(topic, offset)) {
                 state.cursors.insert(name, offset + 1);
             } else {
-                state.pass(topic, name, &stored[usize::try_from(offset).unwrap()], (ttl, now));
+                state.advance_cursor(topic, name, &stored[usize::try_from(offset).unwrap()], (ttl, now));
             }
         }
         let (queue, name) = (*queue, *name);
-        self.catch_up(queue, name);
+        self.backfill(queue, name);
     }
 
-    pub(crate) fn message(&self, topic: TopicId, offset: u64) -> &Stored {
+    pub(crate) fn message(&self, topic: TopicId, offset: u64) -> &StoredMessage {
         let (_, stored) = self.topics.values().find(|(id, _)| *id == topic).unwrap();
         &stored[usize::try_from(offset).unwrap()]
     }
 
-    /// Whether a cursor waits for the leader to look.
+    /// Whether a backfill is waiting for a scan by the leader.
     pub(crate) fn has_scan(&self) -> bool {
         let end = |topic: &str| self.topics[topic].1.len() as u64;
-        self.queues.values().any(|queue| queue.cursors.iter().any(|(topic, at)| *at < end(topic)))
+        self.subscriptions.values().any(|queue| queue.cursors.iter().any(|(topic, at)| *at < end(topic)))
     }
 
-    pub(crate) fn append(&mut self, name: &str, messages: &[Stored]) -> Result<Appended, Reason> {
-        let name = known(&TOPICS, name);
+    pub(crate) fn append(&mut self, name: &str, messages: &[StoredMessage]) -> Result<Appended, Reason> {
+        let name = static_name(&TOPICS, name);
         let (topic, stored) = self.topics.get_mut(name).ok_or(Reason::TopicNotFound)?;
         let (topic, first_offset) = (*topic, stored.len() as u64);
         stored.extend_from_slice(messages);
         let offsets = first_offset..first_offset + messages.len() as u64;
-        self.stored.extend(offsets.map(|offset| ((topic, offset), self.now)));
+        self.timestamps.extend(offsets.map(|offset| ((topic, offset), self.now)));
         let (ttl, now) = (self.ttl.get(name).copied(), self.now);
         let mut routed = 0;
-        for queue in self.queues.values_mut() {
+        for queue in self.subscriptions.values_mut() {
             let before = queue.messages.len();
             for (offset, message) in (first_offset..).zip(messages) {
                 if queue.cursors.contains_key(name) {
-                    let comes = queue.selects(name, &message.subject) && !message.barred.contains(queue.name);
-                    queue.coming += u64::from(self.committing && comes);
+                    let selected =
+                        queue.selects(name, &message.subject) && !message.excluded.contains(queue.name);
+                    queue.pending_in_commit += u64::from(self.committing && selected);
                 } else if queue.wants(name, offset, message) {
-                    queue.messages.push(message.routed((topic, offset), ttl, now));
+                    queue.messages.push(message.to_message((topic, offset), ttl, now));
                 }
             }
             routed += u32::from(queue.messages.len() > before);
@@ -305,40 +314,42 @@ impl Model {
         Ok(Appended { first_offset, count, routed, ..Appended::default() })
     }
 
-    /// Every subscription where it waits for its first delivery loses it.
+    /// Removes a scheduled message from every subscription in which it waits for its first delivery.
     fn cancel(&mut self, name: &str, offset: u64) -> Result<Answer, Reason> {
         let topic = self.topics.get(name).ok_or(Reason::TopicNotFound)?.0;
         let mut subscriptions = 0;
-        for queue in self.queues.values_mut() {
+        for queue in self.subscriptions.values_mut() {
             let scheduled = |m: &&mut Message| {
                 (m.topic, m.offset) == (topic, offset)
-                    && matches!(m.place, Place::Delayed { attempts: 0, .. })
+                    && matches!(m.state, MessageState::Delayed { attempts: 0, .. })
             };
             let mut copies: Vec<&mut Message> = queue.messages.iter_mut().filter(scheduled).collect();
             subscriptions += u32::from(!copies.is_empty());
-            copies.iter_mut().for_each(|message| message.place = Place::Purged);
+            copies.iter_mut().for_each(|message| message.state = MessageState::Purged);
         }
         if subscriptions > 0 { Ok(Answer::Cancelled { subscriptions }) } else { Err(Reason::NotScheduled) }
     }
 
-    /// Every message by itself: held by whom it should be, and named once.
+    /// Applies a commit. Each settled message must be held by the named consumer and be named only once.
     fn commit(&mut self, commit: &Commit) -> Result<Answer, Reason> {
         if commit.settles.is_empty() && commit.publishes.count() == 0 {
             return Err(Reason::InvalidArgument);
         }
         let mut parts = Vec::new();
         for settle in &commit.settles {
-            let name = known(&SUBSCRIPTIONS, settle.subscription.as_str());
-            self.queue(name)?;
-            let same = |h: &Holder| h.queue == name && h.identity.is_some_and(|i| i.token == settle.token);
-            let (id, _) = self.holders.iter().find(|(_, h)| same(h)).ok_or(Reason::StaleLease)?;
+            let name = static_name(&SUBSCRIPTIONS, settle.subscription.as_str());
+            self.subscription_mut(name)?;
+            let same = |h: &ModelConsumer| {
+                h.subscription == name && h.identity.is_some_and(|i| i.token == settle.token)
+            };
+            let (id, _) = self.consumers.iter().find(|(_, h)| same(h)).ok_or(Reason::StaleLease)?;
             parts.extend(settle.settlements.iter().map(|s| (name, *id, s)));
         }
         check_delays(parts.iter().map(|(_, _, s)| *s))?;
         let mut named = BTreeSet::new();
         for (name, id, s) in &parts {
             for position in s.first..=s.last {
-                let message = self.queues[name].messages.get(usize::try_from(position).unwrap());
+                let message = self.subscriptions[name].messages.get(usize::try_from(position).unwrap());
                 let held = message.is_some_and(|m| is_held(m, *id, s.attempt));
                 if !held || !named.insert((*name, position)) {
                     return Err(Reason::StaleLease);
@@ -350,8 +361,9 @@ impl Model {
         for publish in commit.publishes.iter() {
             self.check_options(&publish)?;
             self.topics.get(publish.topic).ok_or(Reason::TopicNotFound)?;
-            let known = self.published_before(&publish)?.is_some() || !self.is_new_id(&publish, &mut ids);
-            if !known {
+            let is_duplicate =
+                self.published_before(&publish)?.is_some() || !self.is_new_id(&publish, &mut ids);
+            if !is_duplicate {
                 self.check_routable(&publish)?;
             }
             if commit.must_store {
@@ -359,17 +371,18 @@ impl Model {
                 let stored = |run: RunView<'_>| {
                     self.would_store(publish.topic, run.subject, run.options.key.is_some(), &BTreeSet::new())
                 };
-                if known {
+                if is_duplicate {
                     return Err(Reason::AlreadyPublished);
                 }
                 if !runs.all(stored) {
                     return Err(Reason::Unroutable);
                 }
             }
-            new.extend((!known).then_some(publish));
+            new.extend((!is_duplicate).then_some(publish));
         }
         new.iter().try_for_each(|publish| self.check_dead_letter_limits(publish))?;
-        // What is settled makes room first. If that is not enough nothing is done at all.
+        // Settlements come first, because they free backlog space. If a publish is still refused, everything is rolled
+        // back.
         let before = self.clone();
         self.committing = true;
         for (name, id, s) in parts {
@@ -378,7 +391,7 @@ impl Model {
         let appended: Result<_, Reason> = commit.publishes.iter().map(|p| self.publish(&p)).collect();
         let appended = appended.inspect_err(|_| *self = before)?;
         self.committing = false;
-        self.queues.values_mut().for_each(|queue| queue.coming = 0);
+        self.subscriptions.values_mut().for_each(|queue| queue.pending_in_commit = 0);
         Ok(Answer::Committed { appended, log_id: LogId::default() })
     }
 
@@ -393,31 +406,34 @@ impl Model {
         config: &SubscriptionConfig,
         create_topic: bool,
     ) -> Result<Answer, Reason> {
-        let name = known(&SUBSCRIPTIONS, name);
-        let both = config.priorities && config.kind == SubscriptionKind::KeyShared;
-        let nowhere = config.dead_letter_expired && !backlog::keeps_letters(config);
-        if config.max_attempts == Some(0) || both || nowhere || backlog::is_wrong(config) {
+        let name = static_name(&SUBSCRIPTIONS, name);
+        let conflicting = config.priorities && config.kind == SubscriptionKind::KeyShared;
+        let no_target = config.dead_letter_expired && !backlog::can_dead_letter(config);
+        if config.max_attempts == Some(0) || conflicting || no_target || backlog::has_invalid_limit(config) {
             return Err(Reason::InvalidArgument);
         }
-        if let Some(queue) = self.queues.get(name) {
+        if let Some(queue) = self.subscriptions.get(name) {
             let same = queue.config == *config;
             return if same { Ok(Answer::Done) } else { Err(Reason::SubscriptionExists) };
         }
         self.check_open()?;
-        if let Some(topic) = config.dead_letter_topic.as_ref().map(|t| known(&TOPICS, t.as_str()))
+        if let Some(topic) = config.dead_letter_topic.as_ref().map(|t| static_name(&TOPICS, t.as_str()))
             && !self.topics.contains_key(topic)
         {
             if !create_topic {
                 return Err(Reason::TopicNotFound);
             }
             self.add_topic(topic);
-            self.made.insert(topic);
+            self.auto_created.insert(topic);
             self.retained.insert(topic);
         }
         self.last_subscription += 1;
         let id = SubscriptionId::new(self.last_subscription);
         let messages = vec![Message::vacant(); self.used_positions];
-        self.queues.insert(name, Queue { name, id, messages, config: config.clone(), ..Queue::default() });
+        self.subscriptions.insert(
+            name,
+            ModelSubscription { name, id, messages, config: config.clone(), ..ModelSubscription::default() },
+        );
         Ok(Answer::Done)
     }
 
@@ -429,7 +445,7 @@ impl Model {
         if revision < self.closing.0 {
             return Err(Reason::NamespaceChanged);
         }
-        if !self.topics.is_empty() || !self.queues.is_empty() {
+        if !self.topics.is_empty() || !self.subscriptions.is_empty() {
             return Err(Reason::NamespaceNotEmpty);
         }
         self.closing = (revision, true);
@@ -446,8 +462,9 @@ impl Model {
 
     fn delete_topic(&mut self, name: &'static str) -> Result<Answer, Reason> {
         let (topic, _) = *self.topics.get(name).ok_or(Reason::TopicNotFound)?;
-        let user = |q: &Queue| q.config.dead_letter_topic.as_ref().is_some_and(|t| t.as_str() == name);
-        if self.queues.values().any(user) {
+        let user =
+            |q: &ModelSubscription| q.config.dead_letter_topic.as_ref().is_some_and(|t| t.as_str() == name);
+        if self.subscriptions.values().any(user) {
             return Err(Reason::TopicInUse);
         }
         if self.alternates.iter().any(|(_, to)| *to == name) {
@@ -455,19 +472,19 @@ impl Model {
         }
         self.topics.remove(name);
         self.ttl.remove(name);
-        self.made.remove(name);
+        self.auto_created.remove(name);
         self.retained.remove(name);
         self.compacted.remove(name);
         self.ids.windows.remove(name);
-        self.ids.known.retain(|(topic, _), _| *topic != name);
+        self.ids.records.retain(|(topic, _), _| *topic != name);
         self.alternates.remove(name);
-        self.onward.retain(|(from, to, _)| *from != name && *to != name);
-        for queue in self.queues.values_mut() {
+        self.topic_bindings.retain(|(from, to, _)| *from != name && *to != name);
+        for queue in self.subscriptions.values_mut() {
             queue.bindings.retain(|(t, _), _| *t != name);
             queue.cursors.remove(name);
             for message in queue.messages.iter_mut().filter(|m| m.topic == topic) {
-                if message.place.is_here() {
-                    message.place = Place::Purged;
+                if message.state.is_present() {
+                    message.state = MessageState::Purged;
                 }
             }
         }
@@ -482,39 +499,50 @@ impl Model {
         identity: Option<ConsumerIdentity>,
     ) -> Result<Answer, Reason> {
         check_credit(credit)?;
-        let queue = known(&SUBSCRIPTIONS, name);
-        self.queue(queue)?;
-        if self.holders.contains_key(&consumer) {
+        let subscription = static_name(&SUBSCRIPTIONS, name);
+        self.subscription_mut(subscription)?;
+        if self.consumers.contains_key(&consumer) {
             return Err(Reason::InvalidArgument);
         }
-        let mut former: Vec<(ConsumerId, Holder)> = Vec::new();
+        let mut former: Vec<(ConsumerId, ModelConsumer)> = Vec::new();
         if let Some(identity) = identity {
-            let same = |h: &Holder| h.queue == queue && h.identity.is_some_and(|i| i.token == identity.token);
-            former = self.holders.iter().filter(|(_, h)| same(h)).map(|(id, h)| (*id, h.clone())).collect();
+            let same = |h: &ModelConsumer| {
+                h.subscription == subscription && h.identity.is_some_and(|i| i.token == identity.token)
+            };
+            former = self.consumers.iter().filter(|(_, h)| same(h)).map(|(id, h)| (*id, h.clone())).collect();
             if former.iter().any(|(_, h)| h.identity.is_some_and(|known| known.epoch > identity.epoch)) {
                 return Err(Reason::InvalidArgument);
             }
         }
-        let others = self.holders.iter().filter(|(_, h)| h.queue == queue).count() - former.len();
-        if self.queues[queue].config.kind == SubscriptionKind::Exclusive && others > 0 {
+        let others =
+            self.consumers.iter().filter(|(_, h)| h.subscription == subscription).count() - former.len();
+        if self.subscriptions[subscription].config.kind == SubscriptionKind::Exclusive && others > 0 {
             return Err(Reason::SubscriptionExclusive);
         }
         former.iter().for_each(|(id, _)| self.detach(*id, u64::MAX));
-        let attached = &mut self.queues.get_mut(queue).unwrap().attached;
+        let attached = &mut self.subscriptions.get_mut(subscription).unwrap().attach_count;
         *attached += 1;
-        let place = former.first().map_or(*attached, |(_, h)| h.place);
+        let attach_order = former.first().map_or(*attached, |(_, h)| h.attach_order);
         let credit = u64::from(credit);
-        self.holders.insert(
+        self.consumers.insert(
             consumer,
-            Holder { queue, credit, granted: 0, held_several: false, identity, priority, place },
+            ModelConsumer {
+                subscription,
+                credit,
+                granted: 0,
+                held_several: false,
+                identity,
+                priority,
+                attach_order,
+            },
         );
         Ok(Answer::Done)
     }
 
     pub(crate) fn end_session(&mut self, session: SessionId) {
-        self.answers.remove(&session);
+        self.replies.remove(&session);
         let of_session: Vec<ConsumerId> =
-            self.holders.keys().filter(|c| c.session == session).copied().collect();
+            self.consumers.keys().filter(|c| c.session == session).copied().collect();
         of_session.into_iter().for_each(|c| self.detach(c, u64::MAX));
     }
 }
@@ -529,4 +557,10 @@ fn check_delays<'a>(mut settlements: impl Iterator<Item = &'a Settlement>) -> Re
         true => Err(Reason::InvalidArgument),
         false => Ok(()),
     }
+}
+
+/// An error that only records `reason`. The model predicts the reason of an error but not its arguments, so both sides of
+/// a comparison use this placeholder.
+pub(crate) fn placeholder_error(reason: Reason) -> OpError {
+    OpError::TopicNotFound(reason.code().to_owned())
 }

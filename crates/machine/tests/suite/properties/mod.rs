@@ -1,34 +1,37 @@
-//! Properties over random logs: purity, equivalence of images, conservation, and what delivery may rely on.
+//! Property tests over random logs: the state machine is deterministic, snapshots and backups preserve its state, no
+//! message is lost, and delivery is ordered.
+//!
+//! An *image* is the full set of rows of a state machine.
 
-mod act;
-mod copies;
-mod wild;
-mod world;
+mod action;
+mod backup;
+mod malformed;
+mod runner;
 
 use crate::common::{self, Driver, SHARD, delivered, positions};
-use act::{Act, Story, stories, verdict};
+use action::{Action, Scenario, scenarios, verdict};
 use bytes::Bytes;
+use malformed::malformed_batch;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
     Applied, Batch, Machine, MessageOptions, Op, Start, SubscriptionConfig, TopicConfig, Verdict,
 };
 use quorate_types::{LogId, Millis};
+use runner::{FILTERS, SUBJECTS, ScenarioRunner, limits, new_machine};
 use std::collections::BTreeMap;
-use wild::wild;
-use world::{FILTERS, SUBJECTS, World, fresh, limits};
 
-fn play((entries, transitions_max, kind): &Story) -> World {
-    let mut world = World::new(*transitions_max, *kind);
-    entries.iter().for_each(|acts| world.entry(acts));
-    world
+fn run_scenario((entries, transitions_max, kind): &Scenario) -> ScenarioRunner {
+    let mut runner = ScenarioRunner::new(*transitions_max, *kind);
+    entries.iter().for_each(|actions| runner.apply_entry(actions));
+    runner
 }
 
 fn replay(machine: &mut Machine, log: &[(LogId, Batch)]) -> Vec<Applied> {
     log.iter().map(|(id, batch)| machine.apply(*id, batch)).collect()
 }
 
-fn merge(rows: &mut BTreeMap<Vec<u8>, Vec<u8>>, machine: &mut Machine) {
+fn apply_changes(rows: &mut BTreeMap<Vec<u8>, Vec<u8>>, machine: &mut Machine) {
     for (key, value) in machine.take_changes() {
         match value {
             Some(value) => drop(rows.insert(key, value)),
@@ -42,102 +45,102 @@ fn image(machine: &Machine) -> BTreeMap<Vec<u8>, Vec<u8>> {
 }
 
 /// The header that every third message has.
-fn marked(offset: u64) -> Option<(&'static str, &'static [u8])> {
+fn header_at(offset: u64) -> Option<(&'static str, &'static [u8])> {
     offset.is_multiple_of(3).then_some(("k", b"v"))
 }
 
-/// A tick, and what the leader finds in so many messages.
-fn catch_up(driver: &mut Driver, stored: &[&str], count: u64) {
-    drop(driver.lead(Op::Tick));
+/// Applies a tick and, if a backfill needs it, the leader's scan of up to `count` messages.
+fn advance_backfill(driver: &mut Driver, stored: &[&str], count: u64) {
+    drop(driver.run_leader(Op::Tick));
     if let Some(scan) = driver.state().scan() {
-        let header = |offset| marked(offset).map(|_| ("k", "v"));
-        let op = common::found(&scan, count, |offset| {
+        let header = |offset| header_at(offset).map(|_| ("k", "v"));
+        let op = common::route_by_message(&scan, count, |offset| {
             (stored[usize::try_from(offset).unwrap()], header(offset), MessageOptions::default())
         });
-        drop(driver.lead(op));
+        drop(driver.run_leader(op));
     }
     driver.check();
 }
 
-/// Found by the properties: the next operation had the number of the commit, and its answer.
+/// Regression test: the operation after the commit reused its sequence number and got its reply.
 #[test]
-fn a_producer_that_is_opened_again_in_the_middle_of_an_entry_goes_on_behind_all_of_it() {
+fn producer_reopened_within_an_entry_continues_after_all_its_operations() {
     let entries = vec![
-        vec![Act::Bind(0, 0, 0, None)],
-        vec![Act::Hello(1), Act::OpenProducer(2, 2, 0)],
-        vec![Act::Attach(0, 0, 0, (1, 0), (1, 0))],
+        vec![Action::Bind(0, 0, 0, None)],
+        vec![Action::Hello(1), Action::OpenProducer(2, 2, 0)],
+        vec![Action::Attach(0, 0, 0, (1, 0), (1, 0))],
         vec![
-            Act::Publish(9, vec![(0, 1)], false),
-            Act::OpenProducer(2, 2, 0),
-            Act::Commit(8, vec![], vec![(0, vec![(0, 1)])]),
+            Action::Publish(9, vec![(0, 1)], false),
+            Action::OpenProducer(2, 2, 0),
+            Action::Commit(8, vec![], vec![(0, vec![(0, 1)])]),
         ],
-        vec![Act::Commit(8, vec![(0, 0, 0, Verdict::Ack)], vec![])],
-        vec![Act::SettleHeld(0, 0, 0, Verdict::Nack)],
+        vec![Action::Commit(8, vec![(0, 0, 0, Verdict::Ack)], vec![])],
+        vec![Action::SettleHeld(0, 0, 0, Verdict::Nack)],
     ];
-    play(&(entries, 10_000, 0)).driver.check();
+    run_scenario(&(entries, 10_000, 0)).driver.check();
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(10_000), failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The checks of every entry (conservation, one lease per message, no acked message again, blocks) are in
-    /// [`World::entry`].
+    /// [`ScenarioRunner::apply_entry`] also checks after each entry that no message is lost, leased twice or delivered
+    /// after its ack, and that the right blocks are retained.
     #[test]
-    fn the_same_log_gives_the_same_bytes(story in stories()) {
-        let world = play(&story);
-        let mut other = fresh(&story);
-        prop_assert_eq!(&replay(&mut other, &world.driver.log), &world.applied);
-        prop_assert_eq!(other.hash(), world.driver.machine.hash());
-        prop_assert_eq!(other.image(), world.driver.machine.image());
+    fn the_same_log_gives_the_same_bytes(scenario in scenarios()) {
+        let runner = run_scenario(&scenario);
+        let mut other = new_machine(&scenario);
+        prop_assert_eq!(&replay(&mut other, &runner.driver.log), &runner.applied);
+        prop_assert_eq!(other.hash(), runner.driver.machine.hash());
+        prop_assert_eq!(other.image(), runner.driver.machine.image());
     }
 
     #[test]
-    fn a_snapshot_and_the_suffix_equal_a_full_replay(story in stories(), cut in 0usize..64) {
-        let world = play(&story);
-        let cut = cut % world.driver.log.len();
-        let mut prefix = fresh(&story);
-        replay(&mut prefix, &world.driver.log[..cut]);
+    fn snapshot_plus_log_suffix_equals_full_replay(scenario in scenarios(), cut in 0usize..64) {
+        let runner = run_scenario(&scenario);
+        let cut = cut % runner.driver.log.len();
+        let mut prefix = new_machine(&scenario);
+        replay(&mut prefix, &runner.driver.log[..cut]);
         let mut loaded = Machine::load(SHARD, prefix.image()).unwrap();
         prop_assert_eq!(loaded.image(), prefix.image());
         prop_assert_eq!(loaded.next_due(), prefix.next_due());
         prop_assert_eq!(loaded.live_blocks(), prefix.live_blocks());
-        let suffix = replay(&mut loaded, &world.driver.log[cut..]);
-        prop_assert_eq!(&suffix[..], &world.applied[cut..]);
-        prop_assert_eq!(loaded.hash(), world.driver.machine.hash());
-        prop_assert_eq!(loaded.image(), world.driver.machine.image());
+        let suffix = replay(&mut loaded, &runner.driver.log[cut..]);
+        prop_assert_eq!(&suffix[..], &runner.applied[cut..]);
+        prop_assert_eq!(loaded.hash(), runner.driver.machine.hash());
+        prop_assert_eq!(loaded.image(), runner.driver.machine.image());
     }
 
-    /// What is leased is ready there, and nothing else differs: the copy of what was restored is the same copy.
+    /// A restore only turns leased messages into ready ones, so a backup of the restored shard has the same hash.
     #[test]
-    fn a_shard_that_is_restored_from_a_copy_holds_the_same(
-        story in stories(), rows_max in 1usize..40, transitions_max in 1u32..8,
+    fn restored_shard_has_the_same_content(
+        scenario in scenarios(), rows_max in 1usize..40, transitions_max in 1u32..8,
     ) {
-        let world = play(&story);
-        let (mut restored, hash) = copies::restored(&world.driver, rows_max, transitions_max);
-        prop_assert_eq!(restored.machine.clone().into_copy().map(|copy| copy.hash), hash);
+        let runner = run_scenario(&scenario);
+        let (mut restored, hash) = backup::backup_and_restore(&runner.driver, rows_max, transitions_max);
+        prop_assert_eq!(restored.machine.clone().into_backup().map(|copy| copy.hash), hash);
         let unsettled = |driver: &Driver| -> Vec<_> {
             let of = |s: &quorate_machine::SubscriptionView| {
-                let ledger = s.ledger;
-                (s.name.clone(), ledger.routed, ledger.acked, ledger.ready + ledger.leased, ledger.delayed)
+                let counters = s.counters;
+                (s.name.clone(), counters.routed, counters.acked, counters.ready + counters.leased, counters.delayed)
             };
             driver.state().subscriptions().iter().map(of).collect()
         };
-        prop_assert_eq!(unsettled(&restored), unsettled(&world.driver));
-        let names = |machine: &Machine| machine.producers().map(|p| (p.name, p.last)).collect::<Vec<_>>();
-        prop_assert_eq!(names(&restored.machine), names(&world.driver.machine));
-        restored.pass(3_600_000);
+        prop_assert_eq!(unsettled(&restored), unsettled(&runner.driver));
+        let names = |machine: &Machine| machine.producers().map(|p| (p.name, p.last_sequence)).collect::<Vec<_>>();
+        prop_assert_eq!(names(&restored.machine), names(&runner.driver.machine));
+        restored.advance(3_600_000);
         restored.check();
     }
 
     #[test]
-    fn the_changes_of_checkpoints_add_up_to_the_image(story in stories(), every in 1usize..9) {
-        let world = play(&story);
-        let mut machine = fresh(&story);
+    fn the_changes_of_checkpoints_add_up_to_the_image(scenario in scenarios(), every in 1usize..9) {
+        let runner = run_scenario(&scenario);
+        let mut machine = new_machine(&scenario);
         let mut rows = BTreeMap::new();
-        for (i, (id, batch)) in world.driver.log.iter().enumerate() {
+        for (i, (id, batch)) in runner.driver.log.iter().enumerate() {
             machine.apply(*id, batch);
             if i % every == 0 {
-                merge(&mut rows, &mut machine);
+                apply_changes(&mut rows, &mut machine);
                 prop_assert_eq!(&rows, &image(&machine));
                 prop_assert!(machine.take_changes().is_empty());
             }
@@ -145,22 +148,21 @@ proptest! {
     }
 
     #[test]
-    fn everything_that_is_due_is_finished_by_ticks(story in stories()) {
-        let mut world = play(&story);
-        world.driver.pass(3_600_000);
-        world.driver.check();
-        prop_assert!(world.driver.machine.next_due().is_none_or(|at| at.get() > world.driver.time));
+    fn ticks_finish_all_due_tasks(scenario in scenarios()) {
+        let mut runner = run_scenario(&scenario);
+        runner.driver.advance(3_600_000);
+        runner.driver.check();
+        prop_assert!(runner.driver.machine.next_due().is_none_or(|at| at.get() > runner.driver.time));
     }
 
-    /// Whatever is returned in between: what is delivered for the first time comes in order of position, and
-    /// what is delivered again before what is new.
+    /// First deliveries arrive in order of position, whichever messages are requeued in between.
     #[test]
     fn one_consumer_gets_its_messages_in_order(
         steps in prop::collection::vec((1u32..8, 0usize..9, 0u64..9, verdict()), 1..40), credit in 1u32..12,
     ) {
         let (mut driver, session) = Driver::shard();
-        driver.topic(session, "t");
-        driver.bound(session, "s", "t", "#");
+        driver.create_topic(session, "t");
+        driver.subscribe(session, "s", "t", "#");
         let (consumer, _) = driver.attach(session, 1, "s", credit);
         let (mut next, mut released) = (0, std::collections::BTreeSet::new());
         for (count, lease, skip, verdict) in steps {
@@ -184,20 +186,21 @@ proptest! {
         }
     }
 
-    /// Whatever is published and settled meanwhile, and however little an entry may do: a subscription that starts in the
-    /// past gets what is kept from there on, once and in order.
+    /// A subscription that starts in the past receives each selected message once and in order, even with concurrent
+    /// publishes and a small budget per entry.
     #[test]
-    fn a_subscription_that_catches_up_gets_everything_once_and_in_order(
+    fn backfill_delivers_each_message_once_and_in_order(
         before in prop::collection::vec(0usize..SUBJECTS.len(), 0..60), start in 0u64..60, filter in 0usize..FILTERS.len(),
-        meanwhile in prop::collection::vec((prop::option::of(0usize..SUBJECTS.len()), 1u64..7), 0..60),
+        concurrent in prop::collection::vec((prop::option::of(0usize..SUBJECTS.len()), 1u64..7), 0..60),
         transitions_max in 1u32..8, retained: bool,
     ) {
         let mut driver = Driver::with_limits(SHARD, limits(transitions_max));
         let session = driver.hello(1, 1);
         let retention_bytes = retained.then_some(u64::MAX);
-        driver.done(session, common::create_topic("t", TopicConfig { retention_bytes, ..TopicConfig::default() }));
-        // Of a topic that keeps nothing by itself, another subscription holds what is there; what comes later nobody does.
-        driver.bound(session, "holds", "t", "#");
+        driver.run_ok(session, common::create_topic("t", TopicConfig { retention_bytes, ..TopicConfig::default() }));
+        // Without retention, a second subscription keeps the earlier messages alive. It is unbound before the later
+        // ones.
+        driver.subscribe(session, "holds", "t", "#");
         let mut stored: Vec<&str> = Vec::new();
         for subject in &before {
             stored.push(SUBJECTS[*subject]);
@@ -205,56 +208,56 @@ proptest! {
         }
         let start = start.min(before.len() as u64);
         let config = SubscriptionConfig::default();
-        driver.done(session, common::create_subscription("s", config));
-        driver.done(session, common::bind_from("t", "s", &[FILTERS[filter]], Start::Offset(start)));
+        driver.run_ok(session, common::create_subscription("s", config));
+        driver.run_ok(session, common::bind_from("t", "s", &[FILTERS[filter]], Start::Offset(start)));
         let selector = common::selector("#");
-        driver.done(session, Op::Unbind { topic: common::topic("t"), subscription: common::sub("holds"), selector });
-        for (subject, count) in meanwhile {
+        driver.run_ok(session, Op::Unbind { topic: common::topic("t"), subscription: common::sub("holds"), selector });
+        for (subject, count) in concurrent {
             match subject {
                 Some(subject) => {
                     stored.push(SUBJECTS[subject]);
                     driver.publish(session, "t", &[(SUBJECTS[subject], 1)]);
                 }
-                None => catch_up(&mut driver, &stored, count),
+                None => advance_backfill(&mut driver, &stored, count),
             }
             driver.check();
         }
         for _ in 0..stored.len() * 2 {
-            catch_up(&mut driver, &stored, 5);
+            advance_backfill(&mut driver, &stored, 5);
         }
-        prop_assert!(driver.subscription("s").catching_up.is_empty());
+        prop_assert!(driver.subscription("s").backfills.is_empty());
         let (consumer, effects) = driver.attach(session, 1, "s", 1_000);
         let got: Vec<u64> = delivered(&effects, consumer).iter().flat_map(|r| r.offset..r.offset + r.count).collect();
         let selector = common::selector(FILTERS[filter]);
-        let wanted = |offset: &u64| selector.matches(stored[usize::try_from(*offset).unwrap()], marked(*offset).into_iter());
+        let wanted = |offset: &u64| selector.matches(stored[usize::try_from(*offset).unwrap()], header_at(*offset).into_iter());
         let wanted: Vec<u64> = (start..stored.len() as u64).filter(wanted).collect();
         prop_assert_eq!(got, wanted);
     }
 
     #[test]
-    fn no_batch_can_make_it_panic(story in stories(), batches in prop::collection::vec(wild(), 1..30)) {
-        let mut world = play(&story);
+    fn malformed_batches_do_not_panic(scenario in scenarios(), batches in prop::collection::vec(malformed_batch(), 1..30)) {
+        let mut runner = run_scenario(&scenario);
         for batch in batches {
-            world.driver.apply_batch(batch);
-            prop_assert_eq!(world.driver.machine.check(), []);
+            runner.driver.apply_batch(batch);
+            prop_assert_eq!(runner.driver.machine.check(), []);
         }
-        prop_assert_eq!(world.driver.reloaded().image(), world.driver.machine.image());
+        prop_assert_eq!(runner.driver.reloaded().image(), runner.driver.machine.image());
         let mut system = Machine::new(quorate_types::GroupId::SYSTEM);
-        replay(&mut system, &world.driver.log);
+        replay(&mut system, &runner.driver.log);
     }
 
     #[test]
-    fn rows_that_are_cut_short_or_garbled_are_refused_and_never_a_panic(
-        story in stories(), row in 0usize..1_000, cut in 0usize..100, flip: u8,
+    fn truncated_or_corrupt_rows_do_not_panic(
+        scenario in scenarios(), row in 0usize..1_000, cut in 0usize..100, flip: u8,
     ) {
-        let world = play(&story);
-        let mut rows = world.driver.machine.image();
+        let runner = run_scenario(&scenario);
+        let mut rows = runner.driver.machine.image();
         let row = row % rows.len();
         let value = &mut rows[row].1;
         let at = cut % value.len().max(1);
         if flip == 0 { value.truncate(at) } else if let Some(byte) = value.get_mut(at) { *byte ^= flip }
         if let Ok(mut machine) = Machine::load(SHARD, rows) {
-            machine.apply(LogId { term: 1, index: 1_000_000 }, &Batch { stamp: Millis::new(0), ops: vec![], block: Bytes::new() });
+            machine.apply(LogId { term: 1, index: 1_000_000 }, &Batch { timestamp: Millis::new(0), ops: vec![], block: Bytes::new() });
         }
     }
 }

@@ -1,133 +1,135 @@
-//! What a node without a cluster should do, from what its peers say: a pure function.
+//! A pure function that decides, from the peers' answers, whether a node without a cluster forms one, joins one or
+//! waits.
 //!
-//! A cluster forms only when *every* listed node answers that its directory is empty and that it was given
-//! the same list (DESIGN §6.1). A node that is down may be one that remembers a cluster: without its answer
-//! nothing forms.
+//! A new cluster forms only when *every* listed node answers that its data directory is empty and that it has the same
+//! peer list. A node that is down might already belong to a cluster, so no cluster forms without its answer.
 
 use quorate_machine::NodeRecord;
 use quorate_types::{ClusterId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The peers that a node was started with.
+/// The configured peers: the peer address of each node.
 pub(crate) type PeerList = BTreeMap<NodeId, String>;
 
-/// What one peer said of itself.
+/// The state that a peer reported in its `Identify` response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
-    /// No answer.
+pub(crate) enum PeerState {
+    /// The peer did not answer.
     Unreachable,
-    /// It has no cluster yet.
+    /// The peer has no cluster yet.
     Empty {
-        /// How it describes itself.
+        /// The peer's ID, incarnation and addresses.
         record: NodeRecord,
-        /// The list that it was given.
+        /// The peer's configured peer list.
         peers: PeerList,
     },
-    /// It belongs to a cluster.
+    /// The peer belongs to a cluster.
     Formed {
-        /// Which one.
+        /// The ID of the peer's cluster.
         cluster: ClusterId,
-        /// The nodes that the cluster formed with, if it knows.
-        first: Vec<NodeRecord>,
-        /// Ids that this cluster had before it was recovered.
-        former: Vec<ClusterId>,
+        /// The founding nodes of the cluster. Empty if the peer does not know them.
+        founders: Vec<NodeRecord>,
+        /// The IDs that the cluster had before it was recovered.
+        former_ids: Vec<ClusterId>,
     },
 }
 
-/// What to do now.
+/// The next step of a node that has no cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Ask again; the text tells an operator for what the node waits.
+    /// Ask the peers again. The text tells the operator what the node is waiting for.
     Wait(String),
-    /// Form a new cluster of these nodes. Only the node with the lowest id is ever told this.
+    /// Form a new cluster of these nodes. Only the node with the lowest ID gets this decision.
     Form(Vec<NodeRecord>),
-    /// The cluster formed with this node, in this incarnation: take part from the first entry on.
+    /// Another node formed the cluster with this incarnation as a founder: take part as a voter from the first entry.
     Adopt {
-        /// Which one.
+        /// The ID of the cluster.
         cluster: ClusterId,
-        /// Its first nodes.
-        first: Vec<NodeRecord>,
+        /// The founding nodes.
+        founders: Vec<NodeRecord>,
     },
-    /// The cluster is older than this directory: come in as a learner.
+    /// This incarnation is not a founder of the existing cluster: join as a learner.
     Join {
-        /// Which one.
+        /// The ID of the cluster.
         cluster: ClusterId,
     },
 }
 
-/// Decides for the node that describes itself as `me` and was given `list` (itself in it). `seen` has what
-/// the others said; a listed node that is missing there has not answered. `forms`: it is one of the first nodes of a new cluster; another
-/// one only joins what there is.
+/// Decides the next step for the node `me`, whose configured peer list is `list`.
+///
+/// `reports` has the answers of the other nodes; a listed node without an entry has not answered. If `may_form` is
+/// false, the node only joins an existing cluster.
 #[must_use]
 pub(crate) fn decide(
     me: &NodeRecord,
     list: &PeerList,
-    forms: bool,
-    seen: &BTreeMap<NodeId, Seen>,
+    may_form: bool,
+    reports: &BTreeMap<NodeId, PeerState>,
 ) -> Decision {
-    let clusters = clusters(seen);
+    let clusters = clusters(reports);
     if clusters.len() > 1 {
         let names: Vec<String> = clusters.iter().map(ToString::to_string).collect();
         return Decision::Wait(format!("peers belong to different clusters: {}", names.join(", ")));
     }
     if let Some(cluster) = clusters.first().copied() {
-        return enter(me, cluster, seen);
+        return enter_existing(me, cluster, reports);
     }
-    if !forms {
+    if !may_form {
         return Decision::Wait(
-            "none of the listed nodes belongs to a cluster yet, and this one is to join theirs".to_owned(),
+            "waiting to join: none of the listed nodes belongs to a cluster yet".to_owned(),
         );
     }
     let mut records = vec![me.clone()];
     for (node, address) in list.iter().filter(|(node, _)| **node != me.node) {
-        match seen.get(node) {
-            Some(Seen::Empty { record, peers }) if record.node == *node && peers == list => {
+        match reports.get(node) {
+            Some(PeerState::Empty { record, peers }) if record.node == *node && peers == list => {
                 records.push(record.clone());
             }
-            Some(Seen::Empty { record, .. }) if record.node != *node => {
+            Some(PeerState::Empty { record, .. }) if record.node != *node => {
                 return Decision::Wait(format!("the node at {address} is node {}, not {node}", record.node));
             }
-            Some(Seen::Empty { .. }) => {
-                return Decision::Wait(format!("node {node} at {address} was given another list of peers"));
+            Some(PeerState::Empty { .. }) => {
+                return Decision::Wait(format!("node {node} at {address} has a different peer list"));
             }
-            _ => return Decision::Wait(format!("node {node} at {address} does not answer yet")),
+            _ => return Decision::Wait(format!("node {node} at {address} has not answered yet")),
         }
     }
     records.sort_by_key(|r| r.node);
     if records.first().is_some_and(|r| r.node == me.node) {
         Decision::Form(records)
     } else {
-        Decision::Wait("the node with the lowest id forms the cluster".to_owned())
+        Decision::Wait("waiting for the node with the lowest id to form the cluster".to_owned())
     }
 }
 
-/// The clusters of the peers. A cluster that was recovered takes the place of what it was before: nodes that still belong to that
-/// were left behind.
-fn clusters(seen: &BTreeMap<NodeId, Seen>) -> BTreeSet<ClusterId> {
+/// Returns the IDs of the peers' clusters. A recovered cluster supersedes its former IDs: peers that still use one of
+/// those were left out of the recovery, and are ignored.
+fn clusters(reports: &BTreeMap<NodeId, PeerState>) -> BTreeSet<ClusterId> {
     let mut found = BTreeSet::new();
     let mut replaced = BTreeSet::new();
-    for peer in seen.values() {
-        if let Seen::Formed { cluster, former, .. } = peer {
+    for peer in reports.values() {
+        if let PeerState::Formed { cluster, former_ids, .. } = peer {
             found.insert(*cluster);
-            replaced.extend(former);
+            replaced.extend(former_ids);
         }
     }
     found.difference(&replaced).copied().collect()
 }
 
-/// There is a cluster: was it formed with this very incarnation?
-fn enter(me: &NodeRecord, cluster: ClusterId, seen: &BTreeMap<NodeId, Seen>) -> Decision {
-    let first = seen.values().find_map(|s| match s {
-        Seen::Formed { first, cluster: theirs, .. }
+/// Decides how to enter an existing cluster: as a founder if it was formed with this incarnation, otherwise as a
+/// learner.
+fn enter_existing(me: &NodeRecord, cluster: ClusterId, reports: &BTreeMap<NodeId, PeerState>) -> Decision {
+    let founders = reports.values().find_map(|s| match s {
+        PeerState::Formed { founders, cluster: theirs, .. }
             if *theirs == cluster
-                && first.iter().any(|r| r.node == me.node && r.incarnation == me.incarnation) =>
+                && founders.iter().any(|r| r.node == me.node && r.incarnation == me.incarnation) =>
         {
-            Some(first.clone())
+            Some(founders.clone())
         }
         _ => None,
     });
-    match first {
-        Some(first) => Decision::Adopt { cluster, first },
+    match founders {
+        Some(founders) => Decision::Adopt { cluster, founders },
         None => Decision::Join { cluster },
     }
 }
@@ -150,18 +152,18 @@ mod tests {
         (1..=3).map(|n| (NodeId::new(n), format!("n{n}:1"))).collect()
     }
 
-    fn empty(node: u64) -> (NodeId, Seen) {
-        (NodeId::new(node), Seen::Empty { record: record(node, 10 + node), peers: list() })
+    fn empty(node: u64) -> (NodeId, PeerState) {
+        (NodeId::new(node), PeerState::Empty { record: record(node, 10 + node), peers: list() })
     }
 
     #[test]
-    fn a_cluster_forms_only_when_all_peers_are_empty_and_only_by_the_lowest() {
+    fn lowest_node_forms_cluster_only_when_all_peers_are_empty() {
         let all = BTreeMap::from([empty(2), empty(3)]);
         let records = vec![record(1, 11), record(2, 12), record(3, 13)];
         assert_eq!(decide(&record(1, 11), &list(), true, &all), Decision::Form(records));
         let all = BTreeMap::from([empty(1), empty(3)]);
         assert!(matches!(decide(&record(2, 12), &list(), true, &all), Decision::Wait(_)));
-        let silent = BTreeMap::from([empty(2), (NodeId::new(3), Seen::Unreachable)]);
+        let silent = BTreeMap::from([empty(2), (NodeId::new(3), PeerState::Unreachable)]);
         assert!(matches!(decide(&record(1, 11), &list(), true, &silent), Decision::Wait(_)));
         assert!(matches!(
             decide(&record(1, 11), &list(), true, &BTreeMap::from([empty(2)])),
@@ -170,16 +172,18 @@ mod tests {
     }
 
     #[test]
-    fn another_list_of_peers_forms_nothing() {
+    fn different_peer_lists_prevent_formation() {
         let mut other = list();
         other.remove(&NodeId::new(3));
-        let seen =
-            BTreeMap::from([empty(2), (NodeId::new(3), Seen::Empty { record: record(3, 13), peers: other })]);
-        assert!(matches!(decide(&record(1, 11), &list(), true, &seen), Decision::Wait(_)));
+        let reports = BTreeMap::from([
+            empty(2),
+            (NodeId::new(3), PeerState::Empty { record: record(3, 13), peers: other }),
+        ]);
+        assert!(matches!(decide(&record(1, 11), &list(), true, &reports), Decision::Wait(_)));
     }
 
     #[test]
-    fn a_node_alone_forms_alone() {
+    fn single_node_forms_its_own_cluster() {
         let list = BTreeMap::from([(NodeId::new(1), "n1:1".to_owned())]);
         assert_eq!(
             decide(&record(1, 11), &list, true, &BTreeMap::new()),
@@ -188,39 +192,39 @@ mod tests {
     }
 
     #[test]
-    fn a_first_voter_adopts_and_a_wiped_one_joins_as_somebody_new() {
+    fn founder_adopts_cluster_and_wiped_node_joins_as_learner() {
         let cluster = ClusterId::new(9);
-        let first = vec![record(1, 11), record(2, 12), record(3, 13)];
-        let formed = Seen::Formed { cluster, first: first.clone(), former: Vec::new() };
-        let seen = BTreeMap::from([(NodeId::new(2), formed), empty(3)]);
-        assert_eq!(decide(&record(1, 11), &list(), true, &seen), Decision::Adopt { cluster, first });
-        assert_eq!(decide(&record(1, 99), &list(), true, &seen), Decision::Join { cluster });
+        let founders = vec![record(1, 11), record(2, 12), record(3, 13)];
+        let formed = PeerState::Formed { cluster, founders: founders.clone(), former_ids: Vec::new() };
+        let reports = BTreeMap::from([(NodeId::new(2), formed), empty(3)]);
+        assert_eq!(decide(&record(1, 11), &list(), true, &reports), Decision::Adopt { cluster, founders });
+        assert_eq!(decide(&record(1, 99), &list(), true, &reports), Decision::Join { cluster });
     }
 
     #[test]
-    fn peers_of_different_clusters_are_left_alone() {
-        let seen = BTreeMap::from([(NodeId::new(2), formed(1, &[])), (NodeId::new(3), formed(2, &[]))]);
-        assert!(matches!(decide(&record(1, 11), &list(), true, &seen), Decision::Wait(_)));
+    fn node_waits_if_peers_belong_to_different_clusters() {
+        let reports = BTreeMap::from([(NodeId::new(2), formed(1, &[])), (NodeId::new(3), formed(2, &[]))]);
+        assert!(matches!(decide(&record(1, 11), &list(), true, &reports), Decision::Wait(_)));
     }
 
-    fn formed(cluster: u128, former: &[u128]) -> Seen {
-        let former = former.iter().copied().map(ClusterId::new).collect();
-        Seen::Formed { cluster: ClusterId::new(cluster), first: Vec::new(), former }
+    fn formed(cluster: u128, former_ids: &[u128]) -> PeerState {
+        let former_ids = former_ids.iter().copied().map(ClusterId::new).collect();
+        PeerState::Formed { cluster: ClusterId::new(cluster), founders: Vec::new(), former_ids }
     }
 
     #[test]
-    fn empty_node_joins_the_recovered_cluster_and_not_what_it_was_before() {
-        let seen = BTreeMap::from([(NodeId::new(2), formed(1, &[])), (NodeId::new(3), formed(2, &[1]))]);
+    fn empty_node_joins_recovered_cluster_not_the_former_one() {
+        let reports = BTreeMap::from([(NodeId::new(2), formed(1, &[])), (NodeId::new(3), formed(2, &[1]))]);
         let joined = Decision::Join { cluster: ClusterId::new(2) };
-        assert_eq!(decide(&record(1, 11), &list(), true, &seen), joined);
+        assert_eq!(decide(&record(1, 11), &list(), true, &reports), joined);
     }
 
     #[test]
-    fn a_node_that_was_told_to_join_forms_nothing() {
+    fn joining_node_never_forms_a_cluster() {
         let all = BTreeMap::from([empty(2), empty(3)]);
         assert!(matches!(decide(&record(1, 11), &list(), false, &all), Decision::Wait(_)));
         let cluster = ClusterId::new(9);
-        let seen = BTreeMap::from([(NodeId::new(2), formed(9, &[])), empty(3)]);
-        assert_eq!(decide(&record(4, 14), &list(), false, &seen), Decision::Join { cluster });
+        let reports = BTreeMap::from([(NodeId::new(2), formed(9, &[])), empty(3)]);
+        assert_eq!(decide(&record(4, 14), &list(), false, &reports), Decision::Join { cluster });
     }
 }

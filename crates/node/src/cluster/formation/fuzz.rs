@@ -1,6 +1,6 @@
-//! Fuzz target of the list of peers: see docs/fuzzing.md.
+//! Fuzz target for the text form of the peer list. See docs/development/fuzzing.md.
 
-use super::{list_of_texts, list_texts};
+use super::{format_peer_list, parse_peer_list};
 use quorate_fuzz::run;
 
 #[test]
@@ -8,12 +8,12 @@ fn fuzz_peer_list() {
     run!(|source, seen| {
         let mut texts: Vec<String> =
             (0..source.below(4)).map(|at| format!("{at}={}", source.text())).collect();
-        assert_eq!(list_texts(&list_of_texts(&texts)), texts);
-        seen.valid();
+        assert_eq!(format_peer_list(&parse_peer_list(&texts)), texts);
+        seen.count_valid();
         let mut bytes = texts.pop().unwrap_or_default().into_bytes();
         source.damage(&mut bytes);
-        let list = list_of_texts(&[String::from_utf8_lossy(&bytes).into_owned()]);
-        seen.damaged(!list.is_empty());
-        assert_eq!(list_of_texts(&list_texts(&list)), list);
+        let list = parse_peer_list(&[String::from_utf8_lossy(&bytes).into_owned()]);
+        seen.count_damaged(!list.is_empty());
+        assert_eq!(parse_peer_list(&format_peer_list(&list)), list);
     });
 }

@@ -1,10 +1,11 @@
-//! Finding the cluster, or forming it: what happens before a node can run a group.
+//! Cluster formation: a node asks its configured peers, then forms a new cluster with them or joins theirs. A node can
+//! run Raft groups only after this step.
 
 mod decide;
 #[cfg(test)]
 mod fuzz;
 
-pub(crate) use decide::{Decision, PeerList, Seen, decide};
+pub(crate) use decide::{Decision, PeerList, PeerState, decide};
 
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::peer_pool::PeerPool;
@@ -17,27 +18,28 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Peers are asked again so often. Forming is rare and small; this is what an operator waits at most.
-const ASK_EVERY: Duration = Duration::from_millis(200);
-/// Peers that did not answer are asked again so often whether they are strangers.
-const STRANGERS_EVERY: Duration = Duration::from_secs(1);
-/// Peers that did answer are asked again after this time, because the cluster may have been recovered without this node.
-const RECOVERED_EVERY: Duration = Duration::from_secs(10);
-/// A peer that takes longer is taken for down.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// The pause between polls while the node has no cluster. Short, because an operator is waiting and polls are cheap.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause between checks for peers of another cluster, while at least one peer has not answered.
+const FOREIGN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between those checks once all peers have answered. They continue because the cluster may be recovered
+/// without this node.
+const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// A peer that does not answer within this time counts as unreachable.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Waits until this node belongs to a cluster, and notes it in the identity file (durable on return).
+/// Waits until this node belongs to a cluster, and records the cluster in the identity file (durable on return).
 ///
-/// `forms`: it may form a new cluster with the listed ones; else it waits for theirs.
+/// If `may_form` is true, the node may form a new cluster with the listed peers. Otherwise it waits to join theirs.
 ///
-/// Cancel safe: what was noted is noted; a later call goes on from there.
+/// Cancel safe: a later call continues from the state in `identity`.
 ///
 /// # Errors
-/// [`IdentityError`] when the disk fails.
+/// [`IdentityError`] if the disk fails.
 pub(crate) async fn find_cluster(
     identity: &mut Identity,
     me: &NodeRecord,
-    (list, forms): (&PeerList, bool),
+    (list, may_form): (&PeerList, bool),
     disk: &dyn Disk,
     pool: &PeerPool,
     entropy: &dyn Entropy,
@@ -47,14 +49,14 @@ pub(crate) async fn find_cluster(
         if let Some(cluster) = identity.cluster {
             return Ok(cluster);
         }
-        let seen = ask_all(me, list, pool).await;
-        match decide(me, list, forms, &seen) {
+        let reports = identify_all(me, list, pool).await;
+        match decide(me, list, may_form, &reports) {
             Decision::Wait(reason) => {
                 if reason != waiting_for {
                     tracing::info!(node = %me.node, %reason, "waiting for a cluster");
                     waiting_for = reason;
                 }
-                sleep(ASK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
             Decision::Form(first) => {
@@ -63,10 +65,10 @@ pub(crate) async fn find_cluster(
                 identity.first = first;
                 tracing::info!(node = %me.node, cluster = %ClusterId::new(number), "forming a new cluster");
             }
-            Decision::Adopt { cluster, first } => {
+            Decision::Adopt { cluster, founders } => {
                 identity.cluster = Some(cluster);
-                identity.first = first;
-                tracing::info!(node = %me.node, %cluster, "taking part in a new cluster");
+                identity.first = founders;
+                tracing::info!(node = %me.node, %cluster, "joining a new cluster as a founding member");
             }
             Decision::Join { cluster } => {
                 identity.cluster = Some(cluster);
@@ -77,13 +79,14 @@ pub(crate) async fn find_cluster(
     }
 }
 
-/// Tells the list as peers compare it.
+/// Formats the list as `id=address` strings, the form in which peers exchange it.
 #[must_use]
-pub(crate) fn list_texts(list: &PeerList) -> Vec<String> {
+pub(crate) fn format_peer_list(list: &PeerList) -> Vec<String> {
     list.iter().map(|(node, address)| format!("{node}={address}")).collect()
 }
 
-pub(crate) fn list_of_texts(texts: &[String]) -> PeerList {
+/// Parses `id=address` strings. Malformed entries are skipped.
+pub(crate) fn parse_peer_list(texts: &[String]) -> PeerList {
     let entry = |t: &String| {
         let (node, address) = t.split_once('=')?;
         Some((NodeId::new(node.parse().ok()?), address.to_owned()))
@@ -91,69 +94,73 @@ pub(crate) fn list_of_texts(texts: &[String]) -> PeerList {
     texts.iter().filter_map(entry).collect()
 }
 
-/// A peer that belongs to another cluster than this node.
+/// A peer that belongs to a different cluster than this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ForeignPeer {
     pub(crate) node: NodeId,
     pub(crate) cluster: ClusterId,
-    /// The peer's cluster was this node's cluster before it was recovered without this node.
+    /// True if the peer's cluster is this node's cluster, recovered without this node.
     pub(crate) recovered: bool,
 }
 
-/// Returns when a listed peer belongs to another cluster than this node. Nodes that were left behind by a recovery of this cluster do
-/// not count.
-pub(crate) async fn foreign_peer(
+/// Polls the listed peers until one belongs to a different cluster. Peers with an ID in `former_ids` do not count: a
+/// recovery of this cluster left them out.
+pub(crate) async fn wait_for_foreign_peer(
     me: &NodeRecord,
     list: &PeerList,
     pool: &PeerPool,
     (ours, left_behind): (ClusterId, &[ClusterId]),
 ) -> ForeignPeer {
     loop {
-        let seen = ask_all(me, list, pool).await;
-        let foreign = seen.iter().find_map(|(node, s)| match s {
-            Seen::Formed { cluster, former, .. } if *cluster != ours && !left_behind.contains(cluster) => {
-                Some(ForeignPeer { node: *node, cluster: *cluster, recovered: former.contains(&ours) })
+        let reports = identify_all(me, list, pool).await;
+        let foreign = reports.iter().find_map(|(node, s)| match s {
+            PeerState::Formed { cluster, former_ids, .. }
+                if *cluster != ours && !left_behind.contains(cluster) =>
+            {
+                Some(ForeignPeer { node: *node, cluster: *cluster, recovered: former_ids.contains(&ours) })
             }
             _ => None,
         });
         if let Some(foreign) = foreign {
             return foreign;
         }
-        let all_answered = seen.values().all(|s| *s != Seen::Unreachable);
-        sleep(if all_answered { RECOVERED_EVERY } else { STRANGERS_EVERY }).await;
+        let all_answered = reports.values().all(|s| *s != PeerState::Unreachable);
+        sleep(if all_answered { RECOVERY_CHECK_INTERVAL } else { FOREIGN_CHECK_INTERVAL }).await;
     }
 }
 
-async fn ask_all(me: &NodeRecord, list: &PeerList, pool: &PeerPool) -> BTreeMap<NodeId, Seen> {
+async fn identify_all(me: &NodeRecord, list: &PeerList, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
     let others = list.iter().filter(|(node, _)| **node != me.node);
-    let asks = others.map(|(node, address)| async move { (*node, ask(me, list, address, pool).await) });
+    let asks =
+        others.map(|(node, address)| async move { (*node, identify_peer(me, list, address, pool).await) });
     join_all(asks).await.into_iter().collect()
 }
 
-async fn ask(me: &NodeRecord, list: &PeerList, address: &str, pool: &PeerPool) -> Seen {
-    let Ok(mut client) = pool.client(address) else { return Seen::Unreachable };
-    let request = IdentifyRequest { source: peer_of(me).member, configured_peers: list_texts(list) };
-    match timeout(ANSWER_WITHIN, client.identify(request)).await {
-        Ok(Ok(response)) => seen_of(response.into_inner()),
-        Ok(Err(_)) | Err(_) => Seen::Unreachable,
+async fn identify_peer(me: &NodeRecord, list: &PeerList, address: &str, pool: &PeerPool) -> PeerState {
+    let Ok(mut client) = pool.client(address) else { return PeerState::Unreachable };
+    let request =
+        IdentifyRequest { source: record_to_proto(me).member, configured_peers: format_peer_list(list) };
+    match timeout(IDENTIFY_TIMEOUT, client.identify(request)).await {
+        Ok(Ok(response)) => parse_peer_state(response.into_inner()),
+        Ok(Err(_)) | Err(_) => PeerState::Unreachable,
     }
 }
 
-fn seen_of(answer: IdentifyResponse) -> Seen {
+fn parse_peer_state(answer: IdentifyResponse) -> PeerState {
     if let Some(cluster) = ClusterId::parse(&answer.cluster_id) {
-        let first = answer.first_members.iter().filter_map(record_of).collect();
-        let former = answer.former_cluster_ids.iter().filter_map(|id| ClusterId::parse(id)).collect();
-        return Seen::Formed { cluster, first, former };
+        let founders = answer.first_members.iter().filter_map(record_from_proto).collect();
+        let former_ids = answer.former_cluster_ids.iter().filter_map(|id| ClusterId::parse(id)).collect();
+        return PeerState::Formed { cluster, founders, former_ids };
     }
-    match answer.self_.as_ref().and_then(record_of) {
-        Some(record) => Seen::Empty { record, peers: list_of_texts(&answer.configured_peers) },
-        None => Seen::Unreachable,
+    match answer.self_.as_ref().and_then(record_from_proto) {
+        Some(record) => PeerState::Empty { record, peers: parse_peer_list(&answer.configured_peers) },
+        None => PeerState::Unreachable,
     }
 }
 
-/// A node as peers write it.
+/// Converts a node record to its protobuf form.
 #[must_use]
-pub(crate) fn peer_of(record: &NodeRecord) -> Peer {
+pub(crate) fn record_to_proto(record: &NodeRecord) -> Peer {
     Peer {
         member: Some(quorate_wire::member(record.voter())),
         peer_address: record.peer_address.clone(),
@@ -161,9 +168,9 @@ pub(crate) fn peer_of(record: &NodeRecord) -> Peer {
     }
 }
 
-/// The node that a peer wrote; `None` when it is incomplete.
+/// Converts a protobuf peer to a node record. Returns `None` if the `member` field is missing.
 #[must_use]
-pub(crate) fn record_of(peer: &Peer) -> Option<NodeRecord> {
+pub(crate) fn record_from_proto(peer: &Peer) -> Option<NodeRecord> {
     let member = peer.member.as_ref()?;
     Some(NodeRecord {
         node: NodeId::new(member.node),

@@ -1,14 +1,14 @@
-//! The batcher of a group: used while this node leads it (DESIGN §6.11).
+//! The batcher collects the operations of all gateways into Raft entries while this node leads a group.
 //!
-//! Operations of all gateways arrive here and become Raft entries. An entry is cut when the leader's own fsync of the
-//! previous one is done, or when a full one is waiting: so a lone operation leaves at once, and under load entries grow
-//! by themselves to what one fsync takes. Several entries may await their majority.
+//! It proposes the next entry when the leader's own fsync of the previous entry has finished, or when enough operations
+//! for a full entry are queued. So a single operation is proposed at once, and under load each entry contains the
+//! operations that arrived during one fsync. Several entries can be waiting for a majority at the same time.
 
+mod entry_builder;
 mod outcome;
 mod proposer;
 mod task;
-mod waiting;
 
-pub(crate) use outcome::{Answered, Outcome, ReplyTo};
+pub(crate) use outcome::{LinkResponse, Outcome, ReplyTo};
 pub(crate) use proposer::{GroupProposer, Proposed, Proposer};
 pub(crate) use task::{Batcher, BatcherOptions, Submission};

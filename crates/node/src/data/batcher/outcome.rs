@@ -1,57 +1,60 @@
-//! What becomes of an operation that was handed to a leader, and who is told.
+//! The outcome of an operation that was submitted to a leader, and the channel that returns it.
+//!
+//! A *link* is a stream over which one forwarder sends many operations to the leader. Its *window* limits the bytes in
+//! flight.
 
-use quorate_machine::Reply;
+use quorate_machine::RenderedReply;
 use quorate_types::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-/// What the leader's side says to one operation.
+/// The leader's response to one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Committed and applied: the machine's reply, the same on every replica.
-    Replied(Reply),
-    /// Not decided, or not known: to be sent again under the same number. Always a retryable refusal.
+    /// The operation was committed and applied. This is the state machine's reply, which is the same on every replica.
+    Replied(RenderedReply),
+    /// The operation was not committed, or its outcome is unknown. Resend it with the same sequence number. The refusal
+    /// is always retryable.
     Retry(Refusal),
 }
 
-/// An outcome on its way back to one of many operations of a link.
+/// The outcome of one operation of a link, on its way back to the sender.
 #[derive(Debug)]
-pub(crate) struct Answered {
-    /// Which link: its owner ignores what belongs to one that it gave up.
+pub(crate) struct LinkResponse {
+    /// The ID of the link. The receiver ignores responses for links that it has abandoned.
     pub(crate) link: u64,
-    /// Which operation of the link.
+    /// The ID of the operation within the link.
     pub(crate) id: u64,
-    /// What became of it.
+    /// The outcome of the operation.
     pub(crate) outcome: Outcome,
-    /// Room that the operation took in its link's window; free again when this is dropped.
-    pub(crate) room: Option<OwnedSemaphorePermit>,
+    /// The operation's share of the link's window, released when this value is dropped.
+    pub(crate) window_permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Who is told the outcome of an operation.
+/// Where to send the outcome of an operation.
 #[derive(Debug)]
 pub(crate) enum ReplyTo {
     /// A single caller.
     Caller(oneshot::Sender<Outcome>),
-    /// One operation of a link. The channel needs no bound of its own: the link's owner bounds how many operations it has
-    /// unanswered.
+    /// One operation of a link. The channel can be unbounded, because the link's owner limits its operations in flight.
     Link {
-        /// Which link.
+        /// The ID of the link.
         link: u64,
-        /// Which operation of it.
+        /// The ID of the operation within the link.
         id: u64,
-        /// Where answers of the link go.
-        answers: mpsc::UnboundedSender<Answered>,
-        /// Room in the link's window, where the receiving side bounds it.
-        room: Option<OwnedSemaphorePermit>,
+        /// The channel for all responses of the link.
+        answers: mpsc::UnboundedSender<LinkResponse>,
+        /// The operation's share of the link's window, if the receiving side enforces a window.
+        window_permit: Option<OwnedSemaphorePermit>,
     },
 }
 
 impl ReplyTo {
-    /// Tells the outcome. Whoever no longer waits is not told.
-    pub(crate) fn tell(self, outcome: Outcome) {
+    /// Sends the outcome. Does nothing if the receiver is gone.
+    pub(crate) fn send(self, outcome: Outcome) {
         match self {
             Self::Caller(caller) => drop(caller.send(outcome)),
-            Self::Link { link, id, answers, room } => {
-                drop(answers.send(Answered { link, id, outcome, room }))
+            Self::Link { link, id, answers, window_permit } => {
+                drop(answers.send(LinkResponse { link, id, outcome, window_permit }))
             }
         }
     }

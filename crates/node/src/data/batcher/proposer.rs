@@ -1,4 +1,4 @@
-//! The seam between the batcher and consensus.
+//! The interface through which the batcher proposes entries to Raft. Tests replace it with a fake.
 
 use crate::cluster::leader_clock::LeaderClock;
 use bytes::Bytes;
@@ -8,34 +8,35 @@ use quorate_machine::{Op, Reply};
 use quorate_types::{Millis, NodeId, Reason, Refusal};
 use tokio::sync::oneshot;
 
-/// An entry that was handed to Raft.
+/// An entry that was proposed to Raft.
 pub(crate) struct Proposed {
-    /// Resolves when this leader's own disk has it (or never will).
+    /// Resolves when the leader has synced the entry to its own disk, or when that can no longer happen.
     pub(crate) flushed: oneshot::Receiver<()>,
-    /// The replies, one per operation, when the entry is applied here; a retryable refusal when that cannot be known.
+    /// Resolves to one reply per operation when this node has applied the entry, or to a retryable refusal if the
+    /// outcome is unknown.
     pub(crate) outcome: BoxFuture<'static, Result<Vec<Reply>, Refusal>>,
 }
 
-/// What the batcher needs of a group.
+/// The operations of a Raft group that the batcher uses.
 pub(crate) trait Proposer: Send + Sync + 'static {
-    /// Whether this node may propose now: it leads the group.
+    /// Checks that this node leads the group and may therefore propose.
     ///
     /// # Errors
-    /// The retryable refusal to answer with when not.
-    fn ready(&self) -> Result<(), Refusal>;
+    /// A retryable refusal to return to the sender if this node is not the leader.
+    fn check_leader(&self) -> Result<(), Refusal>;
 
-    /// How many of the first operations fit an entry with `steps_max` steps of work ([`quorate_types::Limits::steps_max`]).
-    /// May wait for an entry that is being applied.
+    /// Returns how many operations from the start of `ops` fit into an entry with `steps_max` steps of work
+    /// ([`quorate_types::Limits::steps_max`]). May block while an entry is being applied.
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize;
 
-    /// The leader's time, for the next entry.
-    fn stamp(&self) -> Millis;
+    /// Returns the leader's timestamp for the next entry.
+    fn timestamp(&self) -> Millis;
 
-    /// Hands an entry to Raft, behind all that were handed over before.
+    /// Proposes an entry, ordered after all earlier proposals. `block` is true if the entry contains message payloads.
     fn propose(&self, entry: Bytes, block: bool) -> BoxFuture<'_, Result<Proposed, Refusal>>;
 }
 
-/// A group as its batcher sees it.
+/// The [`Proposer`] for a real Raft group.
 pub(crate) struct GroupProposer {
     group: Group,
     clock: LeaderClock,
@@ -43,14 +44,14 @@ pub(crate) struct GroupProposer {
 }
 
 impl GroupProposer {
-    /// Proposes to this group, stamping with the leader's clock.
+    /// Creates a proposer for `group` that takes its timestamps from `clock`.
     pub(crate) fn new(group: Group, clock: LeaderClock, me: NodeId) -> Self {
         Self { group, clock, me }
     }
 }
 
-/// The retryable refusal that says what consensus said.
-pub(crate) fn refusal_of_propose(error: &ProposeError) -> Refusal {
+/// Converts a Raft proposal error to a retryable refusal.
+pub(crate) fn propose_error_to_refusal(error: &ProposeError) -> Refusal {
     let reason = match error {
         ProposeError::NotLeader { .. } => Reason::NotLeader,
         ProposeError::Unknown { .. } | ProposeError::NoQuorum { .. } => Reason::NoQuorum,
@@ -60,7 +61,7 @@ pub(crate) fn refusal_of_propose(error: &ProposeError) -> Refusal {
 }
 
 impl Proposer for GroupProposer {
-    fn ready(&self) -> Result<(), Refusal> {
+    fn check_leader(&self) -> Result<(), Refusal> {
         if self.group.leadership().borrow().me {
             return Ok(());
         }
@@ -71,18 +72,20 @@ impl Proposer for GroupProposer {
         self.group.read(|machine| machine.operations_within(ops, steps_max))
     }
 
-    fn stamp(&self) -> Millis {
+    fn timestamp(&self) -> Millis {
         let term = self.group.leadership().borrow().term;
         let voters = self.group.members().voting_nodes();
-        self.clock.stamp(self.group.id(), term, &voters, self.me)
+        self.clock.timestamp(self.group.id(), term, &voters, self.me)
     }
 
     fn propose(&self, entry: Bytes, block: bool) -> BoxFuture<'_, Result<Proposed, Refusal>> {
         Box::pin(async move {
-            let proposal = self.group.propose(entry, block).await.map_err(|e| refusal_of_propose(&e))?;
+            let proposal =
+                self.group.propose(entry, block).await.map_err(|e| propose_error_to_refusal(&e))?;
             let decided = proposal.outcome;
-            let outcome =
-                async move { decided.await.map(|(_, replies)| replies).map_err(|e| refusal_of_propose(&e)) };
+            let outcome = async move {
+                decided.await.map(|(_, replies)| replies).map_err(|e| propose_error_to_refusal(&e))
+            };
             Ok(Proposed { flushed: proposal.flushed, outcome: Box::pin(outcome) })
         })
     }

@@ -1,6 +1,6 @@
-//! The task that cuts entries, and its handle.
+//! The batcher's task, which builds and proposes Raft entries, and the handle through which operations are submitted.
 
-use super::waiting::{Held, Proposers, Size, Taken, Waiting};
+use super::entry_builder::{EntryBuilder, EntryContents, QueuedOp, Size, Waiters};
 use super::{Outcome, Proposed, Proposer, ReplyTo};
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::{Kind, Spans, Traces};
@@ -12,32 +12,34 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// Flat cost of an operation in an entry, whatever it is: so that many small ones bound an entry too.
+/// The fixed overhead in bytes that is counted for each operation, so that the byte limit also bounds many small ones.
 pub(super) const OP_BYTES: usize = 128;
 
-/// How often settles look for others to join them before they become an entry.
-const LOOKS: usize = 4;
+/// How many times a batch of only settlements yields to other tasks, to collect more operations, before it is proposed.
+const LINGER_YIELDS: usize = 4;
 
-/// Bounds of a batcher.
+/// The limits of a batcher.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatcherOptions {
-    /// An entry with so many bytes is cut without waiting for the disk. 4 MiB: replication sends entries whole.
+    /// An entry of this size is proposed without waiting for the previous fsync. 4 MiB, because replication never
+    /// splits an entry.
     pub(crate) entry_bytes_max: usize,
-    /// The same by messages. 10,000: what one apply may take (DESIGN §6.8).
+    /// The same limit as a number of messages. 10,000, which bounds the time to apply one entry.
     pub(crate) entry_messages_max: u64,
-    /// The same by steps of work ([`quorate_types::Limits::steps_max`]). 1,000,000: an entry keeps each replica busy for some 50 ms, and
-    /// whoever comes later waits no longer than that.
+    /// The same limit in steps of work ([`quorate_types::Limits::steps_max`]). 1,000,000 steps keep a replica busy for
+    /// about 50 ms, which bounds the delay for later operations.
     pub(crate) entry_steps_max: u64,
-    /// Entries that may await their majority. 64 of 4 MiB would be a long queue already; small ones need the depth.
+    /// Maximum number of entries waiting for a majority. 64 is a long queue for entries of 4 MiB, but small entries
+    /// need that depth.
     pub(crate) entries_in_flight_max: usize,
-    /// Bytes of operations taken in and not answered; beyond them operations wait to be taken in.
+    /// Maximum bytes of accepted, unanswered operations. Above it, [`Batcher::submit`] waits.
     pub(crate) bytes_max: usize,
-    /// Operations waiting for an entry; beyond them operations wait to be taken in.
+    /// Maximum number of operations queued for an entry. Above it, [`Batcher::submit`] waits.
     pub(crate) ops_max: usize,
 }
 
 impl BatcherOptions {
-    /// What one entry takes.
+    /// The size limit of one entry.
     fn entry_max(&self) -> Size {
         Size { bytes: self.entry_bytes_max, messages: self.entry_messages_max }
     }
@@ -56,19 +58,19 @@ impl Default for BatcherOptions {
     }
 }
 
-/// An operation for the group, as its leader takes it.
+/// An operation that is submitted to the group's leader.
 #[derive(Debug)]
 pub(crate) struct Submission {
-    /// The operation and its place in its session.
+    /// The operation with its session and sequence number.
     pub(crate) envelope: Envelope,
-    /// Its fragment of the block; empty unless it publishes.
+    /// The operation's payloads, which become part of the entry's block. Empty unless the operation publishes.
     pub(crate) fragment: Rope,
-    /// Who is told what became of it.
+    /// Where to send the outcome.
     pub(crate) reply: ReplyTo,
 }
 
 impl Submission {
-    /// What it counts as, in the budget and in an entry.
+    /// The bytes that this operation counts towards the batcher's budget and the size of an entry.
     pub(super) fn bytes(&self) -> usize {
         self.fragment.len() + self.envelope.op.heap_bytes() + OP_BYTES
     }
@@ -77,15 +79,15 @@ impl Submission {
 /// Handle of a group's batcher.
 #[derive(Clone)]
 pub(crate) struct Batcher {
-    tx: mpsc::Sender<Held>,
-    room: Arc<Semaphore>,
-    room_bytes: usize,
+    tx: mpsc::Sender<QueuedOp>,
+    budget: Arc<Semaphore>,
+    budget_bytes: usize,
     proposer: Arc<dyn Proposer>,
     traces: Traces,
 }
 
 impl Batcher {
-    /// Starts the batcher of a group; it ends with `stop`.
+    /// Spawns the batcher of a group. It runs until `stop` is cancelled.
     pub(crate) fn spawn(
         proposer: Arc<dyn Proposer>,
         options: BatcherOptions,
@@ -98,48 +100,51 @@ impl Batcher {
             proposer: proposer.clone(),
             options,
             metrics,
-            waiting: Waiting::default(),
+            builder: EntryBuilder::default(),
             flushing: None,
-            flying: FuturesOrdered::new(),
+            in_flight: FuturesOrdered::new(),
         };
         tokio::spawn(task.run(stop));
-        let room = Arc::new(Semaphore::new(options.bytes_max));
-        Self { tx, room, room_bytes: options.bytes_max, proposer, traces: Traces::default() }
+        let budget = Arc::new(Semaphore::new(options.bytes_max));
+        Self { tx, budget, budget_bytes: options.bytes_max, proposer, traces: Traces::default() }
     }
 
-    /// The same, which follows messages.
-    pub(crate) fn traced(self, traces: Traces) -> Self {
+    /// Enables tracing of the messages that pass through this batcher.
+    pub(crate) fn with_traces(self, traces: Traces) -> Self {
         Self { traces, ..self }
     }
 
-    fn follow(&self, submission: &Submission) -> Spans {
+    fn start_spans(&self, submission: &Submission) -> Spans {
         if self.traces.is_off() {
             return Spans::default();
         }
         let count = submission.envelope.op.publishes().map(|publish| publish.count()).sum();
-        self.traces.of_fragment(Kind::Commit, &submission.fragment, count, |_| {})
+        self.traces.begin_for_fragment(Kind::Commit, &submission.fragment, count, |_| {})
     }
 
-    /// Takes an operation in, behind all that came before; or answers it at once when this node does not lead the group.
+    /// Queues an operation after all earlier ones. If this node does not lead the group, the operation is answered at
+    /// once with a retryable refusal.
     ///
-    /// While the queue is full it waits, and whoever came first goes first. It is not refused: a refusal overtakes the
-    /// answers of what was admitted before it, and its sender, which must keep the order of its session, would send all of
-    /// that again, to be written again. Who waits is bounded by what the senders may have unanswered. Dropping the future
-    /// drops the operation, if it was not taken in.
+    /// If the queue is full, the call waits in FIFO order instead of refusing. A refusal would overtake the replies to
+    /// earlier operations, and the sender, which must keep its session in order, would resend all of them, so they
+    /// would be written twice. The senders' in-flight limits bound the number of waiters.
+    ///
+    /// Dropping the future discards the operation if it has not been queued yet.
     pub(crate) async fn submit(&self, submission: Submission) {
-        if let Err(refusal) = self.proposer.ready() {
-            return submission.reply.tell(Outcome::Retry(refusal));
+        if let Err(refusal) = self.proposer.check_leader() {
+            return submission.reply.send(Outcome::Retry(refusal));
         }
-        let spans = self.follow(&submission);
+        let spans = self.start_spans(&submission);
         let bytes = submission.bytes();
-        // An operation is bounded by the service that took it, far below u32. More than all the room never comes.
-        let room = u32::try_from(bytes.min(self.room_bytes)).unwrap_or(u32::MAX);
-        let Ok(room) = Arc::clone(&self.room).acquire_many_owned(room).await else {
-            return submission.reply.tell(Outcome::Retry(stopping()));
+        // The services limit an operation to far less than u32::MAX bytes. Cap the request at the whole budget, or it
+        // would wait forever.
+        let room = u32::try_from(bytes.min(self.budget_bytes)).unwrap_or(u32::MAX);
+        let Ok(room) = Arc::clone(&self.budget).acquire_many_owned(room).await else {
+            return submission.reply.send(Outcome::Retry(stopping()));
         };
-        let held = Held::new(submission, room, spans);
-        if let Err(mpsc::error::SendError(held)) = self.tx.send(held).await {
-            held.submission.reply.tell(Outcome::Retry(stopping()));
+        let queued = QueuedOp::new(submission, room, spans);
+        if let Err(mpsc::error::SendError(queued)) = self.tx.send(queued).await {
+            queued.submission.reply.send(Outcome::Retry(stopping()));
         }
     }
 }
@@ -148,127 +153,131 @@ fn stopping() -> Refusal {
     Refusal::new(Reason::Unavailable, "the leader of the group is stopping: send again")
 }
 
-fn unknown() -> Refusal {
+fn outcome_unknown() -> Refusal {
     Refusal::new(Reason::NoQuorum, "the leader changed before the operation was decided: send it again")
 }
 
-type Decided = (Proposers, Result<Vec<Reply>, Refusal>);
+type EntryResult = (Waiters, Result<Vec<Reply>, Refusal>);
 
 struct Task {
-    rx: mpsc::Receiver<Held>,
+    rx: mpsc::Receiver<QueuedOp>,
     proposer: Arc<dyn Proposer>,
     options: BatcherOptions,
     metrics: DataMetrics,
-    waiting: Waiting,
-    /// Resolves when the leader's own disk has the newest entry.
+    builder: EntryBuilder,
+    /// Resolves when the leader has synced the newest entry to its own disk.
     flushing: Option<oneshot::Receiver<()>>,
-    /// Entries that await their majority. In order: the operations of a link are answered in the order of the log.
-    flying: FuturesOrdered<BoxFuture<'static, Decided>>,
+    /// Entries that are waiting for a majority. Ordered, so that the operations of a link are answered in log order.
+    in_flight: FuturesOrdered<BoxFuture<'static, EntryResult>>,
 }
 
 impl Task {
     async fn run(mut self, stop: CancellationToken) {
         loop {
-            while self.may_cut() {
-                self.gather().await;
-                self.cut().await;
+            while self.should_propose() {
+                self.linger().await;
+                self.propose_entry().await;
             }
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                Some(decided) = self.flying.next(), if !self.flying.is_empty() => self.answer(decided),
-                () = flushed(&mut self.flushing), if self.flushing.is_some() => self.flushing = None,
-                held = self.rx.recv(), if !self.is_full() => match held {
-                    Some(held) => self.take(held),
+                Some(result) = self.in_flight.next(), if !self.in_flight.is_empty() => self.answer(result),
+                () = wait_flushed(&mut self.flushing), if self.flushing.is_some() => self.flushing = None,
+                queued = self.rx.recv(), if !self.is_full() => match queued {
+                    Some(queued) => self.enqueue(queued),
                     None => break,
                 },
             }
         }
         self.rx.close();
-        self.waiting.abandon().for_each(|reply| reply.tell(Outcome::Retry(stopping())));
-        while let Some(held) = self.rx.recv().await {
-            held.submission.reply.tell(Outcome::Retry(stopping()));
+        self.builder.abandon().for_each(|reply| reply.send(Outcome::Retry(stopping())));
+        while let Some(queued) = self.rx.recv().await {
+            queued.submission.reply.send(Outcome::Retry(stopping()));
         }
     }
 
-    /// Takes an operation and whatever has arrived with it: one wake-up, one entry.
-    fn take(&mut self, held: Held) {
-        let mut next = Some(held);
-        while let Some(held) = next {
-            self.waiting.push(held, self.options.entry_max());
+    /// Adds an operation, and all others already in the channel, to the next entry, so that one wake-up makes one
+    /// entry.
+    fn enqueue(&mut self, queued: QueuedOp) {
+        let mut next = Some(queued);
+        while let Some(queued) = next {
+            self.builder.push(queued, self.options.entry_max());
             next = if self.is_full() { None } else { self.rx.try_recv().ok() };
         }
     }
 
     fn is_full(&self) -> bool {
-        self.waiting.is_full(self.options.entry_max())
+        self.builder.is_full(self.options.entry_max())
     }
 
-    fn may_cut(&self) -> bool {
-        let free = self.flushing.is_none() && (self.flying.is_empty() || !self.waiting.is_unhurried());
-        !self.waiting.is_empty()
-            && self.flying.len() < self.options.entries_in_flight_max
+    fn should_propose(&self) -> bool {
+        let free = self.flushing.is_none() && (self.in_flight.is_empty() || !self.builder.can_linger());
+        !self.builder.is_empty()
+            && self.in_flight.len() < self.options.entries_in_flight_max
             && (free || self.is_full())
     }
 
-    /// Lets whatever else can run now do so, and takes in what it brings, while only settles wait. An entry costs the same syncs
-    /// and messages between nodes whatever is in it, and consumers settle each by themselves.
-    async fn gather(&mut self) {
-        for _ in 0..LOOKS {
-            if self.is_full() || !self.waiting.is_unhurried() {
+    /// While only settlements are queued, yields to other tasks a few times and collects the operations that they
+    /// submit. Every entry costs the same fsyncs and network messages whatever its size, and each consumer sends its
+    /// settlements separately.
+    async fn linger(&mut self) {
+        for _ in 0..LINGER_YIELDS {
+            if self.is_full() || !self.builder.can_linger() {
                 return;
             }
             tokio::task::yield_now().await;
-            if let Ok(held) = self.rx.try_recv() {
-                self.take(held);
+            if let Ok(queued) = self.rx.try_recv() {
+                self.enqueue(queued);
             }
         }
     }
 
-    async fn cut(&mut self) {
-        let count = match self.waiting.ops().as_slice() {
+    async fn propose_entry(&mut self) {
+        let count = match self.builder.ops().as_slice() {
             [_] => 1,
             ops => self.proposer.operations_within(ops, self.options.entry_steps_max).max(1),
         };
-        let Taken { ops, fragments, proposers } = self.waiting.take(count, self.options.entry_max());
-        let bytes = entry::encode_parts(self.proposer.stamp(), &ops, &fragments);
+        let EntryContents { ops, fragments, waiters } = self.builder.take(count, self.options.entry_max());
+        let bytes = entry::encode_parts(self.proposer.timestamp(), &ops, &fragments);
         let block = !fragments.is_empty();
-        self.metrics.entry_cut(ops.len(), bytes.len());
+        self.metrics.entry_proposed(ops.len(), bytes.len());
         match self.proposer.propose(bytes, block).await {
             Ok(Proposed { flushed, outcome }) => {
                 self.flushing = Some(flushed);
-                self.flying.push_back(Box::pin(async move { (proposers, outcome.await) }));
+                self.in_flight.push_back(Box::pin(async move { (waiters, outcome.await) }));
             }
-            Err(refusal) => answer_all(proposers, &Outcome::Retry(refusal)),
+            Err(refusal) => answer_all(waiters, &Outcome::Retry(refusal)),
         }
     }
 
-    fn answer(&mut self, (proposers, decided): Decided) {
-        match decided {
-            Ok(replies) if replies.len() == proposers.len() => {
-                for ((reply, _room, spans), answer) in proposers.into_iter().zip(replies) {
+    fn answer(&mut self, (waiters, result): EntryResult) {
+        match result {
+            Ok(replies) if replies.len() == waiters.len() => {
+                for ((reply, _permit, spans), answer) in waiters.into_iter().zip(replies) {
+                    let answer = answer.map_err(Refusal::from);
                     spans.end(answer.as_ref().err());
-                    reply.tell(Outcome::Replied(answer));
+                    reply.send(Outcome::Replied(answer));
                 }
             }
-            // The machine answers every operation; anything else must not pair answers with the wrong questions.
-            Ok(_) => answer_all(proposers, &Outcome::Retry(unknown())),
-            Err(refusal) => answer_all(proposers, &Outcome::Retry(refusal)),
+            // The state machine returns one reply per operation. If the counts differ, replies must not go to the wrong
+            // operations.
+            Ok(_) => answer_all(waiters, &Outcome::Retry(outcome_unknown())),
+            Err(refusal) => answer_all(waiters, &Outcome::Retry(refusal)),
         }
     }
 }
 
-fn answer_all(proposers: Proposers, outcome: &Outcome) {
-    for (reply, _room, spans) in proposers {
+fn answer_all(waiters: Waiters, outcome: &Outcome) {
+    for (reply, _permit, spans) in waiters {
         if let Outcome::Retry(refusal) = outcome {
             spans.end(Some(refusal));
         }
-        reply.tell(outcome.clone());
+        reply.send(outcome.clone());
     }
 }
 
-/// Waits for the flush; a sender that is gone counts as flushed, for its entry's outcome says the rest.
-async fn flushed(flushing: &mut Option<oneshot::Receiver<()>>) {
+/// Waits for the flush. A dropped sender counts as flushed, because the entry's outcome reports any failure.
+async fn wait_flushed(flushing: &mut Option<oneshot::Receiver<()>>) {
     if let Some(flushed) = flushing {
         drop(flushed.await);
     }

@@ -1,6 +1,6 @@
-//! Reading messages out of the blocks of a replica.
+//! Reads encoded messages from the blocks of a replica. A block holds the message payloads of one log entry.
 
-use super::Messages;
+use super::MessageSource;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::{BlockSlice, block};
@@ -8,26 +8,26 @@ use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
 use std::sync::Arc;
 
-/// The encoded message that stands in for one whose content `quorate cluster recover` has given up. Consumers can settle it like any
-/// other message, so it holds back nothing.
+/// Returns the encoded placeholder for a message whose content was lost in `quorate cluster recover`. Consumers can
+/// settle it like any other message, so it does not block a subscription.
 pub(crate) fn lost_message() -> Bytes {
     let header = v1::Header { name: "quorate-content-lost".to_owned(), value: Bytes::from_static(b"true") };
     v1::Message { headers: vec![header], ..v1::Message::default() }.encode_to_vec().into()
 }
 
-/// Reads encoded messages without copying them. Keeps the block that it read last, because consecutive messages share one.
+/// Reads encoded messages without copying them. Caches the last block, because consecutive messages usually share one.
 pub(crate) struct BlockReader {
-    messages: Arc<dyn Messages>,
+    messages: Arc<dyn MessageSource>,
     last: Option<(u64, Bytes)>,
 }
 
 impl BlockReader {
-    pub(crate) fn new(messages: Arc<dyn Messages>) -> Self {
+    pub(crate) fn new(messages: Arc<dyn MessageSource>) -> Self {
         Self { messages, last: None }
     }
 
     /// The replica that the blocks are read from.
-    pub(crate) fn messages(&self) -> &dyn Messages {
+    pub(crate) fn messages(&self) -> &dyn MessageSource {
         &*self.messages
     }
 

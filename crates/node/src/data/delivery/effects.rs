@@ -1,4 +1,4 @@
-//! From consensus to the groups' deliveries.
+//! Routes the effects of applied log entries from consensus to the `Delivery` of each group.
 
 use super::Delivery;
 use quorate_consensus::{EffectSink, GroupEvent};
@@ -8,19 +8,21 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Takes the events of all groups of this node. Made before the groups; deliveries come and go with them.
+/// Receives the events of all groups on this node. It is created before the groups, which register their deliveries as
+/// they start and stop.
 pub(crate) struct EffectRouter {
     deliveries: Mutex<BTreeMap<GroupId, Delivery>>,
     placement: watch::Sender<u64>,
 }
 
 impl EffectRouter {
-    /// Without deliveries.
+    /// Creates a router with no deliveries.
     pub(crate) fn new() -> Self {
         Self { deliveries: Mutex::default(), placement: watch::Sender::new(0) }
     }
 
-    /// Ticks when nodes, namespaces, placement, users, roles or quotas changed in group 0, or its state was replaced by a snapshot.
+    /// Returns a watch that is notified when nodes, namespaces, placement, users, roles or quotas change in group 0, or
+    /// a snapshot replaces its state.
     pub(crate) fn placement_changed(&self) -> watch::Receiver<u64> {
         self.placement.subscribe()
     }
@@ -51,7 +53,7 @@ impl EffectSink for EffectRouter {
         }
         let delivery = self.lock().get(&event.group()).cloned();
         if let Some(delivery) = delivery {
-            delivery.take(event);
+            delivery.handle_event(event);
         }
     }
 }

@@ -1,23 +1,24 @@
-//! Delivery of a group: from the leases that the machine grants to the connections of this node's consumers.
+//! Delivery turns the leases that a group's state machine grants into messages for the consumers connected to this
+//! node.
 //!
-//! What the machine decided arrives as effects, on every replica; this node acts on those for its own consumers and
-//! reads the messages from its own replica. Effects are hints (DESIGN §6.4): each grant says how many came before it,
-//! so a missed one is noticed, and the replicated leases are compared with the live connections whenever that happens,
-//! after a snapshot, and periodically.
+//! Every replica emits the state machine's decisions as effects. This node acts on the effects for its own consumers,
+//! and reads the messages from its own replica. Effects are only hints. Each grant carries the number of messages
+//! granted before it, so a missed grant is detected. Delivery then *reconciles*: it compares the replicated leases with
+//! the live connections. It also reconciles after a snapshot, and periodically.
 
 mod block_reader;
-mod cutter;
+mod consumer_registry;
 mod effects;
-mod letters;
+mod message_reader;
+mod origin_headers;
 mod replica;
-mod roster;
 mod task;
 
 pub(crate) use block_reader::{BlockReader, lost_message};
-pub(crate) use cutter::{Cutter, Piece};
+pub(crate) use consumer_registry::ConsumerChannel;
 pub(crate) use effects::EffectRouter;
+pub(crate) use message_reader::{MessageReader, MessageRun};
 #[cfg(test)]
-pub(crate) use replica::Located;
-pub(crate) use replica::{GroupReplica, Messages};
-pub(crate) use roster::Seat;
+pub(crate) use replica::MessageLocations;
+pub(crate) use replica::{GroupReplica, MessageSource};
 pub(crate) use task::{Delivery, DeliveryParts};

@@ -1,4 +1,4 @@
-//! What delivery and reading need of a group's replica on this node.
+//! The traits through which delivery and readers access a group's local replica, and their implementation.
 
 use crate::cluster::liveness::Liveness;
 use bytes::Bytes;
@@ -10,61 +10,63 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Where messages of a topic are.
+/// The location of a range of a topic's messages.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Located {
-    /// The topic's name; `None` when it is deleted.
+pub(crate) struct MessageLocations {
+    /// The topic's name, or `None` if the topic was deleted.
     pub(crate) topic: Option<Arc<str>>,
-    /// Those of the wanted messages that are kept, in order of offset.
+    /// The requested messages that are still retained, in offset order.
     pub(crate) slices: Vec<BlockSlice>,
 }
 
-/// The messages of a replica.
-pub(crate) trait Messages: Send + Sync + 'static {
-    /// Finds messages.
-    fn locate(&self, topic: TopicId, offset: u64, count: u64) -> Located;
+/// Read access to the messages of a replica.
+pub(crate) trait MessageSource: Send + Sync + 'static {
+    /// Finds the blocks that hold messages `offset..offset + count` of a topic.
+    fn locate(&self, topic: TopicId, offset: u64, count: u64) -> MessageLocations;
 
-    /// Reads an entry's block; `None` when it is gone.
+    /// Reads the block of a log entry. Returns `None` if the entry was removed.
     fn block(&self, index: u64) -> BoxFuture<'_, Result<Option<Bytes>, Refusal>>;
 }
 
-/// A replica, as delivery sees it.
-pub(crate) trait Replica: Messages {
-    /// The consumers that the state has attached to this node, of all its sessions.
+/// Read access to the consumers and leases of a replica.
+pub(crate) trait Replica: MessageSource {
+    /// Returns the consumers that the replicated state lists for this node, in any of the node's sessions.
     fn consumers(&self) -> Vec<ConsumerId>;
 
-    /// What a consumer has leased, in order of granting.
+    /// Returns a consumer's leases, in the order in which they were granted.
     fn leases(&self, consumer: ConsumerId) -> Vec<LeaseRun>;
 
-    /// What of a run that was granted to a consumer it still holds: leases end by time while a slow reader lets them wait.
-    fn held(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun>;
+    /// Returns the parts of a granted run that the consumer still holds. Leases can expire while they are queued for a
+    /// slow client.
+    fn still_leased(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun>;
 
     /// The lease timeout of a consumer's subscription. `None` if the consumer is not attached.
     fn lease_timeout(&self, consumer: ConsumerId) -> Option<Duration>;
 
-    /// A moment such that the state has everything that the group answered before it. `None` if no such moment is known.
+    /// Returns an instant such that this replica has applied every operation confirmed before it, or `None` if no such
+    /// instant is known.
     fn current_as_of(&self) -> Option<Instant>;
 
-    /// Whether this node may deliver now (DESIGN §6.5).
+    /// Returns whether this node may deliver now: the group's leader has answered a recent heartbeat.
     fn may_deliver(&self) -> bool;
 }
 
-/// A group's replica here.
+/// The [`Replica`] for a real Raft group on this node.
 pub(crate) struct GroupReplica {
-    /// It.
+    /// The Raft group.
     pub(crate) group: Group,
-    /// This node.
+    /// This node's ID.
     pub(crate) me: NodeId,
-    /// Whether the leader hears it.
+    /// Tracks whether the leader answers this node's heartbeats.
     pub(crate) liveness: Liveness,
 }
 
-impl Messages for GroupReplica {
-    fn locate(&self, topic: TopicId, offset: u64, count: u64) -> Located {
+impl MessageSource for GroupReplica {
+    fn locate(&self, topic: TopicId, offset: u64, count: u64) -> MessageLocations {
         self.group.read(|machine| {
-            let Some(shard) = machine.shard() else { return Located::default() };
+            let Some(shard) = machine.shard() else { return MessageLocations::default() };
             let name = shard.topic_name(topic).map(|name| Arc::from(name.as_str()));
-            Located { topic: name, slices: shard.locate(topic, offset, count) }
+            MessageLocations { topic: name, slices: shard.locate(topic, offset, count) }
         })
     }
 
@@ -79,7 +81,7 @@ impl Messages for GroupReplica {
 
 impl Replica for GroupReplica {
     fn consumers(&self) -> Vec<ConsumerId> {
-        let attached = |m: &quorate_machine::Machine| m.shard().map(|s| s.consumers_of(self.me));
+        let attached = |m: &quorate_machine::Machine| m.shard().map(|s| s.consumers_on_node(self.me));
         self.group.read(attached).unwrap_or_default().iter().map(|view| view.consumer).collect()
     }
 
@@ -90,8 +92,8 @@ impl Replica for GroupReplica {
         runs
     }
 
-    fn held(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
-        self.group.read(|m| m.shard().map(|s| s.held(consumer, run))).unwrap_or_default()
+    fn still_leased(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
+        self.group.read(|m| m.shard().map(|s| s.still_leased(consumer, run))).unwrap_or_default()
     }
 
     fn lease_timeout(&self, consumer: ConsumerId) -> Option<Duration> {
@@ -100,7 +102,7 @@ impl Replica for GroupReplica {
 
     fn current_as_of(&self) -> Option<Instant> {
         if self.group.leadership().borrow().me {
-            // A leader answers what it has applied.
+            // A leader has applied every operation that it has confirmed.
             return Some(Instant::now());
         }
         let applied = *self.group.applied().borrow();

@@ -1,11 +1,11 @@
-//! A group's delivery: the roster shared with the connections, and the task that keeps it true.
+//! The delivery handle of a group, and the task that keeps its consumer registry consistent with the replicated state.
 
+use super::consumer_registry::{ConsumerChannel, ConsumerRegistry};
 use super::replica::Replica;
-use super::roster::{Roster, Seat};
 use crate::data::forwarder::{Answer, Forwarder, Numbering, Operation};
 use quorate_consensus::GroupEvent;
 use quorate_machine::{Effect, Op};
-use quorate_types::probe;
+use quorate_types::simulation;
 use quorate_types::{ConsumerId, NodeId, Reason, Refusal, Rope, SessionId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,12 +14,12 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// How often it is asked whether this node may still deliver: a small part of half a session timeout (5 s).
+/// How often the task checks that this node may still deliver: a small fraction of half a session timeout (5 s).
 const LIVENESS_PERIOD: Duration = Duration::from_millis(250);
-/// How often state and connections are compared without any reason.
-const COMPARE_PERIOD: Duration = Duration::from_secs(5);
+/// How often the task reconciles when nothing has triggered it.
+const RECONCILE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Clone handle of a group's delivery.
+/// Handle of a group's delivery. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Delivery {
     inner: Arc<Inner>,
@@ -27,31 +27,31 @@ pub(crate) struct Delivery {
 
 struct Inner {
     me: NodeId,
-    roster: Mutex<Roster>,
-    /// State and connections differ, or may.
-    compare: Notify,
+    registry: Mutex<ConsumerRegistry>,
+    /// Notified when the replicated state and the connections may differ.
+    reconcile_needed: Notify,
     replica: Arc<dyn Replica>,
     forwarder: Forwarder,
 }
 
-/// What a delivery is made of.
+/// The dependencies of a [`Delivery`].
 pub(crate) struct DeliveryParts {
-    /// This node.
+    /// This node's ID.
     pub(crate) me: NodeId,
-    /// The group's replica here.
+    /// The group's local replica.
     pub(crate) replica: Arc<dyn Replica>,
-    /// Takes detaches to the leader.
+    /// Sends detach operations to the leader.
     pub(crate) forwarder: Forwarder,
 }
 
 impl Delivery {
-    /// Starts a group's delivery; ends with `stop`, which closes its consumers.
+    /// Spawns a group's delivery task. When `stop` is cancelled, the task closes all consumers and exits.
     pub(crate) fn spawn(parts: DeliveryParts, stop: CancellationToken) -> Self {
         let session = parts.forwarder.session();
         let inner = Arc::new(Inner {
             me: parts.me,
-            roster: Mutex::default(),
-            compare: Notify::new(),
+            registry: Mutex::default(),
+            reconcile_needed: Notify::new(),
             replica: parts.replica,
             forwarder: parts.forwarder,
         });
@@ -65,67 +65,68 @@ impl Delivery {
         Arc::clone(&self.inner.replica)
     }
 
-    /// Makes a place for a consumer that is about to attach; to be followed by [`Self::attached`] or [`Self::forget`].
-    pub(crate) fn seat(&self, number: u64) -> Seat {
-        let seat = self.inner.lock().seat(number);
-        // The first one ends the task's long sleep.
-        self.inner.compare.notify_one();
-        seat
+    /// Registers a consumer that is about to attach. Call [`Self::attached`] or [`Self::forget`] afterwards.
+    pub(crate) fn register(&self, number: u64) -> ConsumerChannel {
+        let channel = self.inner.lock().register(number);
+        // Wake the task: without consumers it sleeps too long to check liveness.
+        self.inner.reconcile_needed.notify_one();
+        channel
     }
 
-    /// Its attach was answered.
+    /// Records that the consumer's attach succeeded.
     pub(crate) fn attached(&self, consumer: ConsumerId) {
         let session = *self.inner.forwarder.session().borrow();
-        let mut roster = self.inner.lock();
-        roster.session_changed(session);
-        roster.attached(consumer);
+        let mut registry = self.inner.lock();
+        registry.session_changed(session);
+        registry.attached(consumer);
     }
 
-    /// Its attach was refused.
+    /// Removes a consumer whose attach was refused.
     pub(crate) fn forget(&self, number: u64) {
         self.inner.lock().forget(number);
     }
 
-    /// Its connection ended after so many messages: detaches it.
+    /// Detaches a consumer whose connection ended after `written` messages.
     pub(crate) fn ended(&self, consumer: ConsumerId, written: u64) {
         self.inner.lock().ended(consumer.number, written);
-        // Not waited for: the comparison repeats what is refused here.
+        // The answer is not awaited: if the detach fails, the next reconciliation sends it again.
         drop(self.inner.detach(consumer, written));
     }
 
-    /// Its connection ended before its attach was answered: whether the state has it is not known.
+    /// Records that a connection ended before its attach was answered. The attach may have succeeded, so the task
+    /// reconciles.
     pub(crate) fn abandoned(&self, number: u64) {
         self.inner.lock().ended(number, 0);
-        self.inner.compare.notify_one();
+        self.inner.reconcile_needed.notify_one();
     }
 
-    /// Ends all consumers.
+    /// Closes all consumers.
     pub(crate) fn close_all(&self, refusal: &Refusal) {
         self.inner.lock().close_all(refusal);
     }
 
-    /// How many consumers are connected.
+    /// Returns the number of connected consumers.
     pub(crate) fn connected(&self) -> usize {
         self.inner.lock().connected()
     }
 
-    /// Takes an event of the replica. Does not block.
-    pub(crate) fn take(&self, event: GroupEvent) {
+    /// Handles an event of the replica. Does not block.
+    pub(crate) fn handle_event(&self, event: GroupEvent) {
         let GroupEvent::Effects { effects, .. } = event else {
-            return self.inner.compare.notify_one();
+            return self.inner.reconcile_needed.notify_one();
         };
         let me = self.inner.me;
         let mut missed = false;
-        let mut roster = self.inner.lock();
-        // The forwarder tells the session before it sends the first attach in it.
-        roster.session_changed(*self.inner.forwarder.session().borrow());
+        let mut registry = self.inner.lock();
+        // The forwarder publishes a new session before it sends the first attach in that session.
+        registry.session_changed(*self.inner.forwarder.session().borrow());
         for effect in effects {
             match effect {
                 Effect::Deliver(deliver) if deliver.node == me => {
-                    missed |= roster.deliver(deliver.consumer, &deliver.runs);
+                    missed |= registry.deliver(deliver.consumer, &deliver.runs);
                 }
                 Effect::CloseConsumer { node, consumer, refusal } if node == me => {
-                    roster.close(consumer, &refusal)
+                    registry.close(consumer, &refusal.into())
                 }
                 Effect::Deliver(_)
                 | Effect::CloseConsumer { .. }
@@ -133,16 +134,16 @@ impl Delivery {
                 | Effect::PlacementChanged => {}
             }
         }
-        drop(roster);
+        drop(registry);
         if missed {
-            self.inner.compare.notify_one();
+            self.inner.reconcile_needed.notify_one();
         }
     }
 }
 
 impl Inner {
-    fn lock(&self) -> MutexGuard<'_, Roster> {
-        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, ConsumerRegistry> {
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn detach(&self, consumer: ConsumerId, written: u64) -> Result<oneshot::Receiver<Answer>, Refusal> {
@@ -154,19 +155,19 @@ impl Inner {
 struct Task {
     inner: Arc<Inner>,
     session: watch::Receiver<Option<SessionId>>,
-    /// Detaches that are not answered: not to be sent twice.
+    /// Detach operations in flight, tracked so that none is sent twice.
     detaching: BTreeMap<ConsumerId, oneshot::Receiver<Answer>>,
 }
 
 impl Task {
     async fn run(mut self, stop: CancellationToken) {
-        let mut compared = Instant::now();
+        let mut reconciled_at = Instant::now();
         let inner = Arc::clone(&self.inner);
         loop {
             self.check_liveness();
-            // Without consumers there is nothing to be quick about.
+            // Without consumers, liveness needs no frequent checks.
             let idle = inner.lock().connected() == 0;
-            let pause = if idle { COMPARE_PERIOD } else { LIVENESS_PERIOD };
+            let pause = if idle { RECONCILE_PERIOD } else { LIVENESS_PERIOD };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -175,47 +176,47 @@ impl Task {
                     Err(_) => break,
                 },
                 () = sleep(pause) => {
-                    if compared.elapsed() >= COMPARE_PERIOD {
-                        compared = Instant::now();
-                        self.compare();
+                    if reconciled_at.elapsed() >= RECONCILE_PERIOD {
+                        reconciled_at = Instant::now();
+                        self.reconcile();
                     }
                 }
-                () = inner.compare.notified() => {
-                    compared = Instant::now();
-                    self.compare();
+                () = inner.reconcile_needed.notified() => {
+                    reconciled_at = Instant::now();
+                    self.reconcile();
                 }
             }
         }
-        let text = "the group is stopping on this node: attach again, to another node";
+        let text = "the group is stopping on this node: attach to another node";
         self.inner.lock().close_all(&Refusal::new(Reason::Unavailable, text));
     }
 
     fn on_session(&mut self) {
         let session = *self.session.borrow_and_update();
         self.inner.lock().session_changed(session);
-        self.compare();
+        self.reconcile();
     }
 
     fn check_liveness(&self) {
-        let mut roster = self.inner.lock();
-        if roster.connected() > 0 && !self.inner.replica.may_deliver() {
-            probe::sometimes("cut-off node closed its consumers");
-            let text = "this node has lost touch with the leader: attach again, to another node";
-            roster.close_all(&Refusal::new(Reason::Unavailable, text));
+        let mut registry = self.inner.lock();
+        if registry.connected() > 0 && !self.inner.replica.may_deliver() {
+            simulation::reached("cut-off node closed its consumers");
+            let text = "this node cannot reach the shard's leader: attach to another node";
+            registry.close_all(&Refusal::new(Reason::Unavailable, text));
         }
     }
 
-    fn compare(&mut self) {
+    fn reconcile(&mut self) {
         self.detaching
             .retain(|_, answer| matches!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty)));
         let inner = &self.inner;
         let differences = {
-            let mut roster = inner.lock();
-            // Before the consumers are read: the state that they are read from is at least as new.
+            let mut registry = inner.lock();
+            // Read this before the consumers, so that the state they come from is at least as new.
             let current_as_of = inner.replica.current_as_of();
-            // Read while no effect is taken in: the state is then at least as new as what the roster has seen.
+            // The lock keeps effects out, so the state is at least as new as every effect that the registry has seen.
             let attached = inner.replica.consumers();
-            roster.compare(&attached, current_as_of, |consumer| inner.replica.leases(consumer))
+            registry.reconcile(&attached, current_as_of, |consumer| inner.replica.leases(consumer))
         };
         for (consumer, written) in differences.detach {
             if !self.detaching.contains_key(&consumer)

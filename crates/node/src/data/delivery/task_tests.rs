@@ -1,7 +1,8 @@
+//! Tests of the delivery task, with a fake replica and a fake leader.
 use super::*;
-use crate::data::batcher::Answered;
-use crate::data::delivery::replica::{Located, Messages};
-use crate::data::forwarder::test_support::{FakeLink, PATIENCE, World as ForwarderWorld, remote};
+use crate::data::batcher::LinkResponse;
+use crate::data::delivery::replica::{MessageLocations, MessageSource};
+use crate::data::forwarder::test_support::{FakeLink, Fixture as ForwarderFixture, TEST_TIMEOUT, remote};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::{Deliver, LeaseRun};
@@ -16,9 +17,9 @@ struct Fake {
     leases: Mutex<Vec<LeaseRun>>,
 }
 
-impl Messages for Fake {
-    fn locate(&self, _: TopicId, _: u64, _: u64) -> Located {
-        Located::default()
+impl MessageSource for Fake {
+    fn locate(&self, _: TopicId, _: u64, _: u64) -> MessageLocations {
+        MessageLocations::default()
     }
 
     fn block(&self, _: u64) -> BoxFuture<'_, Result<Option<Bytes>, Refusal>> {
@@ -35,7 +36,7 @@ impl Replica for Fake {
         self.leases.lock().unwrap().clone()
     }
 
-    fn held(&self, _: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
+    fn still_leased(&self, _: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
         vec![*run]
     }
 
@@ -52,11 +53,11 @@ impl Replica for Fake {
     }
 }
 
-struct World {
+struct Fixture {
     delivery: Delivery,
     replica: Arc<Fake>,
     link: FakeLink,
-    _forwarder: ForwarderWorld,
+    _forwarder: ForwarderFixture,
     stop: CancellationToken,
 }
 
@@ -67,25 +68,25 @@ fn consumer(number: u64) -> ConsumerId {
     ConsumerId { session: SESSION, number }
 }
 
-impl World {
+impl Fixture {
     async fn new() -> Self {
-        let mut forwarder = ForwarderWorld::new(Some(remote(2)));
+        let mut forwarder = ForwarderFixture::new(Some(remote(2)));
         let mut link = forwarder.link().await;
         link.open(SESSION.get()).await;
         let replica = Arc::new(Fake::default());
         let stop = CancellationToken::new();
         let mut session = forwarder.forwarder.session();
-        timeout(PATIENCE, session.wait_for(Option::is_some)).await.unwrap().unwrap();
+        timeout(TEST_TIMEOUT, session.wait_for(Option::is_some)).await.unwrap().unwrap();
         let parts =
             DeliveryParts { me: ME, replica: replica.clone(), forwarder: forwarder.forwarder.clone() };
         let delivery = Delivery::spawn(parts, stop.clone());
         Self { delivery, replica, link, _forwarder: forwarder, stop }
     }
 
-    fn seated(&self, number: u64) -> Seat {
-        let seat = self.delivery.seat(number);
+    fn attach(&self, number: u64) -> ConsumerChannel {
+        let channel = self.delivery.register(number);
         self.delivery.attached(consumer(number));
-        seat
+        channel
     }
 }
 
@@ -109,80 +110,80 @@ fn granted(node: NodeId, number: u64, runs: Vec<LeaseRun>) -> GroupEvent {
     }
 }
 
-async fn closed(seat: Seat) -> Refusal {
-    timeout(PATIENCE, seat.closed).await.unwrap().unwrap()
+async fn closed(channel: ConsumerChannel) -> Refusal {
+    timeout(TEST_TIMEOUT, channel.closed).await.unwrap().unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn leases_reach_the_consumers_of_this_node_only() {
-    let world = World::new().await;
-    let mut seat = world.seated(1);
-    world.delivery.take(granted(NodeId::new(2), 1, vec![run(0, 9)]));
-    world.delivery.take(granted(ME, 1, vec![run(0, 2)]));
-    assert_eq!(timeout(PATIENCE, seat.runs.recv()).await.unwrap(), Some(run(0, 2)));
-    assert!(seat.runs.try_recv().is_err());
+    let fixture = Fixture::new().await;
+    let mut channel = fixture.attach(1);
+    fixture.delivery.handle_event(granted(NodeId::new(2), 1, vec![run(0, 9)]));
+    fixture.delivery.handle_event(granted(ME, 1, vec![run(0, 2)]));
+    assert_eq!(timeout(TEST_TIMEOUT, channel.runs.recv()).await.unwrap(), Some(run(0, 2)));
+    assert!(channel.runs.try_recv().is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missed_effect_is_made_up_from_the_replicated_leases() {
-    let world = World::new().await;
-    let mut seat = world.seated(1);
-    *world.replica.consumers.lock().unwrap() = vec![consumer(1)];
-    *world.replica.leases.lock().unwrap() = vec![run(0, 5), run(5, 2)];
-    world.delivery.take(granted(ME, 1, vec![run(5, 2)]));
+async fn missed_effect_is_recovered_from_replicated_leases() {
+    let fixture = Fixture::new().await;
+    let mut channel = fixture.attach(1);
+    *fixture.replica.consumers.lock().unwrap() = vec![consumer(1)];
+    *fixture.replica.leases.lock().unwrap() = vec![run(0, 5), run(5, 2)];
+    fixture.delivery.handle_event(granted(ME, 1, vec![run(5, 2)]));
     for expected in [run(0, 5), run(5, 2)] {
-        assert_eq!(timeout(PATIENCE, seat.runs.recv()).await.unwrap(), Some(expected));
+        assert_eq!(timeout(TEST_TIMEOUT, channel.runs.recv()).await.unwrap(), Some(expected));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_consumer_without_a_connection_is_detached() {
-    let mut world = World::new().await;
-    *world.replica.consumers.lock().unwrap() = vec![consumer(9)];
-    world.delivery.take(GroupEvent::Installed { group: GroupId::new(1), at: LogId::default() });
-    let request = world.link.request().await;
+    let mut fixture = Fixture::new().await;
+    *fixture.replica.consumers.lock().unwrap() = vec![consumer(9)];
+    fixture.delivery.handle_event(GroupEvent::Installed { group: GroupId::new(1), at: LogId::default() });
+    let request = fixture.link.request().await;
     assert_eq!(request.envelope.op, Op::Detach { consumer: consumer(9), written: 0 });
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ended_connection_is_detached_with_what_was_written_to_it() {
-    let mut world = World::new().await;
-    let _seat = world.seated(1);
-    world.delivery.ended(consumer(1), 17);
-    let request = world.link.request().await;
+async fn ended_connection_is_detached_with_written_count() {
+    let mut fixture = Fixture::new().await;
+    let _channel = fixture.attach(1);
+    fixture.delivery.ended(consumer(1), 17);
+    let request = fixture.link.request().await;
     assert_eq!(request.envelope.op, Op::Detach { consumer: consumer(1), written: 17 });
-    assert_eq!(world.delivery.connected(), 0);
+    assert_eq!(fixture.delivery.connected(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cut_off_node_closes_its_consumers() {
-    let world = World::new().await;
-    let seat = world.seated(1);
-    world.replica.cut_off.store(true, Ordering::Relaxed);
-    assert_eq!(closed(seat).await.reason, Reason::Unavailable);
+    let fixture = Fixture::new().await;
+    let channel = fixture.attach(1);
+    fixture.replica.cut_off.store(true, Ordering::Relaxed);
+    assert_eq!(closed(channel).await.reason, Reason::Unavailable);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_the_nodes_session_closes_its_consumers() {
-    let mut world = World::new().await;
-    let seat = world.seated(1);
-    world.delivery.ended(consumer(5), 0);
-    let request = world.link.request().await;
+    let mut fixture = Fixture::new().await;
+    let channel = fixture.attach(1);
+    fixture.delivery.ended(consumer(5), 0);
+    let request = fixture.link.request().await;
     let gone = Refusal::new(Reason::SessionNotFound, "test");
     let outcome = crate::data::batcher::Outcome::Replied(Err(gone));
-    drop(world.link.events.answers.send(Answered {
-        link: world.link.number,
+    drop(fixture.link.events.answers.send(LinkResponse {
+        link: fixture.link.number,
         id: request.id,
         outcome,
-        room: None,
+        window_permit: None,
     }));
-    assert_eq!(closed(seat).await.reason, Reason::Unavailable);
+    assert_eq!(closed(channel).await.reason, Reason::Unavailable);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_closes_the_consumers() {
-    let world = World::new().await;
-    let seat = world.seated(1);
-    world.stop.cancel();
-    assert_eq!(closed(seat).await.reason, Reason::Unavailable);
+    let fixture = Fixture::new().await;
+    let channel = fixture.attach(1);
+    fixture.stop.cancel();
+    assert_eq!(closed(channel).await.reason, Reason::Unavailable);
 }

@@ -1,10 +1,10 @@
-//! The handle through which the services hand operations to a group.
+//! The handle through which services submit operations to a group's forwarder, and the types of those operations.
 
 use super::link::Routes;
 use super::task::Task;
 use crate::cluster::identity::BootCounter;
 use crate::observe::metrics::DataMetrics;
-use quorate_machine::{Op, Reply};
+use quorate_machine::{Op, RenderedReply};
 use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,23 +13,24 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Flat cost of an operation in memory beside its fragment.
+/// The fixed memory overhead in bytes that is counted for each operation, in addition to its fragment.
 const OP_BYTES: usize = 256;
 
-/// Bounds and patience of a forwarder.
+/// The limits and timeouts of a forwarder.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ForwarderOptions {
-    /// Operations waiting or unanswered; beyond them `OVERLOADED`.
+    /// Maximum number of queued and in-flight operations. Further ones are refused with `OVERLOADED`.
     pub(crate) ops_max: usize,
-    /// Their bytes; beyond them `OVERLOADED`.
+    /// Maximum bytes of queued and in-flight operations. Further ones are refused with `OVERLOADED`.
     pub(crate) bytes_max: usize,
-    /// Operations sent and unanswered. Below the number of answers that the machine keeps per session (10,000), so that a
-    /// repeat always finds its first answer.
+    /// Maximum number of operations in flight. It is below the size of a session's reply cache (10,000), so that a
+    /// retry always finds its original result.
     pub(crate) in_flight_ops_max: usize,
-    /// A link to another node that answers nothing for so long while it has something to answer is given up. A broken
-    /// connection is noticed sooner, by its keep-alive; a leader without a majority should not be sent it all too often.
+    /// A link to another node is dropped if it has operations in flight and answers none for this long. Keepalives
+    /// detect a broken connection sooner. The timeout is long so that a leader without a majority is not flooded with
+    /// resends.
     pub(crate) answer_timeout: Duration,
-    /// First wait before the leader is tried again; doubles up to sixteen times.
+    /// The initial delay before a retry. It doubles with each failure, up to 16 times this value.
     pub(crate) backoff: Duration,
 }
 
@@ -45,58 +46,59 @@ impl Default for ForwarderOptions {
     }
 }
 
-/// Whose number an operation has.
+/// The source of an operation's session and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Numbering {
-    /// It gets the next one of the gateway's session.
+    /// The operation gets the next sequence number of the gateway's own session.
     Gateway,
-    /// A client's.
+    /// The client has numbered the operation.
     Client {
-        /// Its session.
+        /// The client's session.
         session: SessionId,
-        /// The number in it.
+        /// The sequence number in that session.
         sequence: u64,
     },
-    /// None: what opens a session.
+    /// The operation has no sequence number, because it opens or closes a session.
     None,
 }
 
 /// An operation for a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
-    /// Its place in a session.
+    /// How the operation gets its session and sequence number.
     pub(crate) numbering: Numbering,
-    /// What to do. The consumer of an `Attach` has session 0: the forwarder fills in the one in which it is sent.
+    /// The operation. In an `Attach`, the consumer has session 0: the forwarder fills in the session in which it sends
+    /// it.
     pub(crate) op: Op,
-    /// Its fragment of the block; empty unless it publishes.
+    /// The operation's payloads, which become part of the entry's block. Empty unless the operation publishes.
     pub(crate) fragment: Rope,
 }
 
-/// Whether an operation is worth sending when nobody waits for its answer any more.
+/// What to do with an unsent operation when its caller stops waiting for the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
-    /// It is: it tells what happened here.
-    Always,
-    /// It is not: whoever asked has been told that it may not be done, or has gone to ask another node. Done late, it would
-    /// meet a state that its caller has not seen.
-    WhileAwaited,
+pub(super) enum OnCallerGone {
+    /// Send it anyway, because it reports something that has already happened on this node.
+    Send,
+    /// Discard it. The caller has timed out, or has retried on another node. Applied late, the operation would act on a
+    /// state that the caller has not seen.
+    Discard,
 }
 
-/// The last word on an operation.
+/// The final result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
-    /// The gateway's session in which it was done, where it was.
+    /// The gateway's session at the time of the answer, or `SessionId::NONE`.
     pub(crate) session: SessionId,
-    /// The machine's reply, or a retryable refusal of this node.
-    pub(crate) reply: Reply,
+    /// The state machine's reply, or a retryable refusal from this node.
+    pub(crate) reply: RenderedReply,
 }
 
-/// An operation on its way into the queue.
+/// A submitted operation, as the handle sends it to the forwarder's task.
 pub(super) struct Command {
     pub(super) operation: Operation,
-    pub(super) wanted: Wanted,
+    pub(super) on_caller_gone: OnCallerGone,
     pub(super) caller: oneshot::Sender<Answer>,
-    pub(super) rooms: [OwnedSemaphorePermit; 2],
+    pub(super) permits: [OwnedSemaphorePermit; 2],
 }
 
 /// Handle of a group's forwarder.
@@ -104,67 +106,69 @@ pub(super) struct Command {
 pub(crate) struct Forwarder {
     group: GroupId,
     tx: mpsc::Sender<Command>,
-    room: Arc<Semaphore>,
-    node_room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
+    node_budget: Arc<Semaphore>,
     session: watch::Receiver<Option<SessionId>>,
     renew: watch::Sender<Option<SessionId>>,
-    unanswered: Arc<AtomicUsize>,
+    pending_operations: Arc<AtomicUsize>,
 }
 
-/// What a forwarder is made of.
+/// The dependencies of a [`Forwarder`].
 pub(crate) struct ForwarderParts {
-    /// The group.
+    /// The ID of the group.
     pub(crate) group: GroupId,
-    /// This node.
+    /// This node's ID.
     pub(crate) me: NodeId,
-    /// Numbers this node's sessions.
+    /// Issues the boot IDs for this node's sessions.
     pub(crate) boots: BootCounter,
-    /// The ways to the group's leader.
+    /// Finds the group's leader and opens links to it.
     pub(crate) routes: Arc<dyn Routes>,
-    /// Bytes of operations that the whole node may have unanswered.
-    pub(crate) node_room: Arc<Semaphore>,
-    /// Bounds.
+    /// The node-wide byte budget for unanswered operations, shared by all forwarders.
+    pub(crate) node_budget: Arc<Semaphore>,
+    /// Limits and timeouts.
     pub(crate) options: ForwarderOptions,
-    /// Counters.
+    /// The data plane's metrics.
     pub(crate) metrics: DataMetrics,
 }
 
 impl Forwarder {
-    /// Starts a group's forwarder: it opens the gateway's session at once. Ends with `stop`.
+    /// Spawns a group's forwarder, which opens the gateway's session at once. It runs until `stop` is cancelled.
     pub(crate) fn spawn(parts: ForwarderParts, stop: CancellationToken) -> Self {
         let (tx, rx) = mpsc::channel(parts.options.ops_max);
         let (session_tx, session) = watch::channel(None);
         let renew = watch::Sender::new(None);
-        let unanswered = Arc::new(AtomicUsize::new(0));
+        let pending_operations = Arc::new(AtomicUsize::new(0));
         let handle = Self {
             group: parts.group,
             tx,
-            room: Arc::new(Semaphore::new(parts.options.bytes_max)),
-            node_room: Arc::clone(&parts.node_room),
+            budget: Arc::new(Semaphore::new(parts.options.bytes_max)),
+            node_budget: Arc::clone(&parts.node_budget),
             session,
             renew: renew.clone(),
-            unanswered: Arc::clone(&unanswered),
+            pending_operations: Arc::clone(&pending_operations),
         };
-        tokio::spawn(Task::new(parts, rx, session_tx, renew.subscribe(), unanswered).run(stop));
+        tokio::spawn(Task::new(parts, rx, session_tx, renew.subscribe(), pending_operations).run(stop));
         handle
     }
 
-    /// The group.
+    /// The ID of the group.
     pub(crate) fn group(&self) -> GroupId {
         self.group
     }
 
-    /// Puts an operation at the end of the queue. Calls from one task keep their order. The operation is carried out
-    /// even if the receiver is dropped; one with a client's number may be forgotten then, while there is no leader.
+    /// Appends an operation to the queue. Calls from one task keep their order.
+    ///
+    /// The operation is sent even if the receiver is dropped. The exception is an operation that a client has numbered:
+    /// it may then be discarded while there is no leader.
     ///
     /// # Errors
-    /// `OVERLOADED` when the queue or the node's budget is full, `UNAVAILABLE` when the group stopped here.
+    /// `OVERLOADED` if the queue or the node's budget is full; `UNAVAILABLE` if the group has stopped on this node.
     pub(crate) fn submit(&self, operation: Operation) -> Result<oneshot::Receiver<Answer>, Refusal> {
-        self.put(operation, Wanted::Always)
+        self.enqueue(operation, OnCallerGone::Send)
     }
 
-    /// [`Self::submit`] for a caller that may stop waiting. An operation that has not been sent yet is forgotten when the receiver is
-    /// dropped; one that has been sent may still be done.
+    /// Like [`Self::submit`], for a caller that may stop waiting. Dropping the receiver discards the operation if it
+    /// has not been sent yet. An operation that has been sent may still be applied.
     ///
     /// # Errors
     /// As `submit`.
@@ -172,57 +176,62 @@ impl Forwarder {
         &self,
         operation: Operation,
     ) -> Result<oneshot::Receiver<Answer>, Refusal> {
-        self.put(operation, Wanted::WhileAwaited)
+        self.enqueue(operation, OnCallerGone::Discard)
     }
 
-    fn put(&self, operation: Operation, wanted: Wanted) -> Result<oneshot::Receiver<Answer>, Refusal> {
+    fn enqueue(
+        &self,
+        operation: Operation,
+        on_caller_gone: OnCallerGone,
+    ) -> Result<oneshot::Receiver<Answer>, Refusal> {
         let bytes = operation.fragment.len() + operation.op.heap_bytes() + OP_BYTES;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let take = |room: &Arc<Semaphore>| {
-            Arc::clone(room).try_acquire_many_owned(bytes).map_err(|_| overloaded(self.group))
+        let take = |budget: &Arc<Semaphore>| {
+            Arc::clone(budget).try_acquire_many_owned(bytes).map_err(|_| overloaded(self.group))
         };
-        let rooms = [take(&self.room)?, take(&self.node_room)?];
+        let permits = [take(&self.budget)?, take(&self.node_budget)?];
         let (caller, answer) = oneshot::channel();
-        self.tx.try_send(Command { operation, wanted, caller, rooms }).map_err(|e| match e {
+        self.tx.try_send(Command { operation, on_caller_gone, caller, permits }).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => overloaded(self.group),
             mpsc::error::TrySendError::Closed(_) => stopped(self.group),
         })?;
-        self.unanswered.fetch_add(1, Ordering::Relaxed);
+        self.pending_operations.fetch_add(1, Ordering::Relaxed);
         Ok(answer)
     }
 
-    /// [`Self::submit_while_awaited`], and waits for the answer until the deadline.
+    /// Calls [`Self::submit_while_awaited`] and waits for the answer until the deadline.
     ///
     /// # Errors
     /// As `submit`; `NO_QUORUM` when the deadline passes.
     pub(crate) async fn call(&self, operation: Operation, deadline: Instant) -> Result<Answer, Refusal> {
         let answer = self.submit_while_awaited(operation)?;
-        Ok(answer_by(answer, deadline, self.group).await)
+        Ok(wait_for_answer(answer, deadline, self.group).await)
     }
 
-    /// The gateway's session with the group; `None` while there is none.
+    /// Returns a watch of the gateway's session with the group. The value is `None` while no session is open.
     pub(crate) fn session(&self) -> watch::Receiver<Option<SessionId>> {
         self.session.clone()
     }
 
-    /// The leader does not know this session of ours: if it is still the present one, another is opened.
+    /// Reports that the leader does not know the session `unknown`. If that is still the current session, a new one is
+    /// opened.
     pub(crate) fn renew(&self, unknown: SessionId) {
         self.renew.send_replace(Some(unknown));
     }
 
-    /// How many operations wait or are unanswered.
-    pub(crate) fn unanswered(&self) -> usize {
-        self.unanswered.load(Ordering::Relaxed)
+    /// Returns the number of queued and in-flight operations.
+    pub(crate) fn pending_operations(&self) -> usize {
+        self.pending_operations.load(Ordering::Relaxed)
     }
 }
 
-/// Waits for an answer until the deadline, at which the answer is that nobody knows.
-pub(crate) async fn answer_by(
+/// Waits for an answer until the deadline. After the deadline it returns `NO_QUORUM`: the outcome is unknown.
+pub(crate) async fn wait_for_answer(
     mut answer: oneshot::Receiver<Answer>,
     deadline: Instant,
     group: GroupId,
 ) -> Answer {
-    // The common case on a busy connection: no timer is armed for what is there.
+    // On a busy connection the answer has usually arrived already, so avoid starting a timer.
     match answer.try_recv() {
         Ok(answer) => return answer,
         Err(oneshot::error::TryRecvError::Closed) => {
@@ -244,13 +253,13 @@ fn overloaded(group: GroupId) -> Refusal {
 }
 
 pub(super) fn stopped(group: GroupId) -> Refusal {
-    let text = format!("group {group} is stopping on this node: send again, to another node");
+    let text = format!("group {group} is stopping on this node: retry on another node");
     Refusal::new(Reason::Unavailable, text)
 }
 
 fn no_quorum(group: GroupId) -> Refusal {
     let text = format!(
-        "no majority of group {group} answered in time; whether the operation was done is not known: send it again"
+        "no majority of group {group} answered in time, so the outcome of the operation is unknown: send it again"
     );
     Refusal::new(Reason::NoQuorum, text)
 }

@@ -1,6 +1,6 @@
-//! One way to the leader of a group: its own batcher, or a stream to another node.
+//! A link is an ordered channel to a group's leader: either this node's own batcher, or a stream to another node.
 
-use crate::data::batcher::{Answered, Batcher, Outcome, ReplyTo, Submission};
+use crate::data::batcher::{Batcher, LinkResponse, Outcome, ReplyTo, Submission};
 use quorate_consensus::Leadership;
 use quorate_machine::Envelope;
 use quorate_types::{BootId, Refusal, Rope, Voter};
@@ -12,78 +12,79 @@ use tokio::task::JoinHandle;
 pub(crate) enum Route {
     /// This node leads.
     Local,
-    /// Another one does.
+    /// Another node leads.
     Remote {
-        /// Which life of which node.
+        /// The leader's node ID and incarnation.
         leader: Voter,
-        /// Where peers reach it.
+        /// The leader's peer address.
         address: String,
     },
 }
 
-/// What the forwarder needs of the world: who leads, and ways there.
+/// Finds a group's leader and opens links to it. Tests replace it with a fake.
 pub(crate) trait Routes: Send + Sync + 'static {
-    /// The way to the leader; `None` while none is known.
+    /// Returns the route to the leader, or `None` while no leader is known.
     fn route(&self) -> Option<Route>;
 
-    /// The newest start of this node that the group knows, as far as the local replica does.
+    /// Returns the highest boot ID of this node that the local replica has recorded.
     fn newest_boot(&self) -> Option<BootId>;
 
-    /// Changes whenever the route may have.
+    /// Returns a watch that is notified whenever the route may have changed.
     fn changed(&self) -> watch::Receiver<Leadership>;
 
-    /// Opens a link. It never blocks: what goes wrong comes as [`LinkEvent::Broken`].
+    /// Opens a link without blocking. Later failures are reported through [`LinkEvents::broken`].
     ///
     /// # Errors
-    /// A retryable refusal when the route cannot even be tried.
+    /// A retryable refusal if no connection can be attempted.
     fn open(&self, route: &Route, link: u64, events: LinkEvents) -> Result<Link, Refusal>;
 }
 
-/// Where the events of links go. Two queues of one kind each: answers come from batchers, which know nothing of links.
+/// The channels on which links report to the forwarder. Responses have their own channel, because batchers send them
+/// directly and know nothing about link failures.
 #[derive(Clone, Debug)]
 pub(crate) struct LinkEvents {
-    /// Answers. Unbounded in type only: no more than the operations in flight.
-    pub(crate) answers: mpsc::UnboundedSender<Answered>,
-    /// At most one event per link.
+    /// Responses to operations. The number of operations in flight bounds this channel.
+    pub(crate) answers: mpsc::UnboundedSender<LinkResponse>,
+    /// The ID of a failed link, and the reason. At most one event per link.
     pub(crate) broken: mpsc::UnboundedSender<(u64, Refusal)>,
 }
 
-/// An operation as it goes out.
+/// An operation as it is sent on a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
-    /// The forwarder's mark.
+    /// The ID by which the forwarder matches the response to this request.
     pub(crate) id: u64,
-    /// The operation.
+    /// The operation with its session and sequence number.
     pub(crate) envelope: Envelope,
-    /// Its fragment.
+    /// The operation's payloads.
     pub(crate) fragment: Rope,
 }
 
-/// An open link: a task that hands operations to the leader in order. Dropping it gives it up.
+/// An open link: a task that sends operations to the leader in order. Dropping the link stops the task.
 pub(crate) struct Link {
-    /// Bounded above the operations in flight, so that it is never full while the link works.
+    /// Larger than the limit on operations in flight, so it is never full while the link works.
     pub(super) requests: mpsc::Sender<Request>,
-    /// Ends with the link.
+    /// Aborts the link's task on drop.
     pub(super) _task: TaskGuard,
 }
 
 impl Link {
-    /// To the batcher of this node. While that is full, operations wait here.
+    /// Opens a link to this node's batcher. While the batcher is full, operations wait in the link.
     pub(super) fn local(batcher: Batcher, link: u64, events: LinkEvents, in_flight_ops_max: usize) -> Self {
         let (requests, mut waiting) = mpsc::channel(in_flight_ops_max + 1);
         let task = async move {
             while let Some(Request { id, envelope, fragment }) = waiting.recv().await {
-                let reply = ReplyTo::Link { link, id, answers: events.answers.clone(), room: None };
+                let reply = ReplyTo::Link { link, id, answers: events.answers.clone(), window_permit: None };
                 batcher.submit(Submission { envelope, fragment, reply }).await;
             }
         };
         Self { requests, _task: TaskGuard(tokio::spawn(task)) }
     }
 
-    /// Sends an operation behind all earlier ones.
+    /// Sends an operation after all earlier ones.
     ///
     /// # Errors
-    /// The operation did not go out: the link is broken or clogged, to be given up.
+    /// `UNAVAILABLE` if the link is broken or full. The operation was not sent, and the link must be dropped.
     pub(crate) fn send(&self, request: Request) -> Result<(), Refusal> {
         self.requests.try_send(request).map_err(|_| link_lost())
     }
@@ -93,7 +94,7 @@ pub(super) fn link_lost() -> Refusal {
     Refusal::new(quorate_types::Reason::Unavailable, "the stream to the group's leader broke")
 }
 
-/// Ends a task when dropped.
+/// Aborts a task when dropped.
 #[derive(Debug)]
 pub(crate) struct TaskGuard(pub(crate) JoinHandle<()>);
 
@@ -103,7 +104,7 @@ impl Drop for TaskGuard {
     }
 }
 
-/// Wraps an outcome as an answer on a link.
-pub(super) fn answered(link: u64, id: u64, outcome: Outcome) -> Answered {
-    Answered { link, id, outcome, room: None }
+/// Wraps an outcome as a response on a link.
+pub(super) fn link_response(link: u64, id: u64, outcome: Outcome) -> LinkResponse {
+    LinkResponse { link, id, outcome, window_permit: None }
 }

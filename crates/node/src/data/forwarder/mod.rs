@@ -1,11 +1,12 @@
-//! The forwarder of a group: this node's operations on their way to whoever leads the group.
+//! The forwarder sends this node's operations for one group to the group's current leader.
 //!
-//! One ordered queue per group. What is unanswered stays in it and is sent again, in the original order and under the
-//! same numbers, whenever the way to the leader was lost: the machine answers what it has seen with the first answer
-//! (DESIGN §6.2). The forwarder also holds the gateway's own session with the group, for everything that comes without
-//! a session of a client.
+//! Each group has one ordered queue. An operation stays in it until it is answered. Whenever the link to the leader is
+//! lost, all unanswered operations are resent in their original order and with the same sequence numbers. The state
+//! machine answers a retry with the original result, so no operation is applied twice.
+//!
+//! The forwarder also maintains the gateway's own session with the group, which numbers all operations that have no
+//! client session.
 
-mod codec;
 mod handle;
 mod link;
 mod queue;
@@ -17,8 +18,7 @@ mod overload_tests;
 #[cfg(test)]
 pub(crate) mod test_support;
 
-pub(crate) use codec::{decode_envelope, decode_reply, encode_envelope, encode_reply};
 pub(crate) use handle::{
-    Answer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, answer_by,
+    Answer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, wait_for_answer,
 };
 pub(crate) use routes::GroupRoutes;

@@ -1,8 +1,10 @@
-//! Several forwarders whose windows together are more than their leader takes in.
+//! Tests forwarders that together have more bytes in flight than their leader's batcher accepts.
 
-use super::handle::{Answer as Told, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation};
+use super::handle::{
+    Answer as ForwarderAnswer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation,
+};
 use super::link::{Link, LinkEvents, Route, Routes};
-use super::test_support::PATIENCE;
+use super::test_support::TEST_TIMEOUT;
 use crate::cluster::identity::BootCounter;
 use crate::data::batcher::{Batcher, BatcherOptions, Proposed, Proposer};
 use crate::observe::metrics::DataMetrics;
@@ -20,19 +22,19 @@ use tokio_util::sync::CancellationToken;
 
 const GROUP: GroupId = GroupId::new(1);
 const MESSAGE_BYTES: usize = 1 << 10;
-/// What a forwarder may have unanswered, and what the leader takes in: none of them fits wholly.
+/// The byte limit of each forwarder. Even one forwarder exceeds the batcher's limit, `BATCHER_BYTES`.
 const WINDOW_BYTES: usize = 100 << 10;
-const ROOM_BYTES: usize = 64 << 10;
+const BATCHER_BYTES: usize = 64 << 10;
 const MESSAGES: usize = 500;
 
-/// A leader whose disk takes its time, with a real machine.
+/// A leader with a real state machine and a slow disk.
 struct SlowLeader {
     machine: Mutex<Machine>,
     written: Mutex<usize>,
 }
 
 impl Proposer for SlowLeader {
-    fn ready(&self) -> Result<(), Refusal> {
+    fn check_leader(&self) -> Result<(), Refusal> {
         Ok(())
     }
 
@@ -40,7 +42,7 @@ impl Proposer for SlowLeader {
         self.machine.lock().unwrap().operations_within(ops, steps_max)
     }
 
-    fn stamp(&self) -> Millis {
+    fn timestamp(&self) -> Millis {
         Millis::new(1)
     }
 
@@ -50,10 +52,10 @@ impl Proposer for SlowLeader {
         let mut machine = self.machine.lock().unwrap();
         let index = machine.applied().map_or(1, |id| id.index + 1);
         let replies = machine.apply(LogId { term: 1, index }, &batch).replies;
-        let (tell, flushed) = oneshot::channel();
+        let (flush_tx, flushed) = oneshot::channel();
         tokio::spawn(async move {
             sleep(Duration::from_millis(5)).await;
-            let _ = tell.send(());
+            let _ = flush_tx.send(());
         });
         let outcome = async {
             sleep(Duration::from_millis(10)).await;
@@ -63,7 +65,7 @@ impl Proposer for SlowLeader {
     }
 }
 
-/// The way to a batcher.
+/// Routes that always lead to one local batcher.
 struct ToBatcher {
     batcher: Batcher,
     leadership: watch::Sender<Leadership>,
@@ -94,7 +96,7 @@ fn forwarder(node: u64, batcher: &Batcher, stop: &CancellationToken) -> Forwarde
         me: NodeId::new(node),
         boots: BootCounter::new(BootId::new(1)),
         routes: Arc::new(routes),
-        node_room: Arc::new(Semaphore::new(1 << 20)),
+        node_budget: Arc::new(Semaphore::new(1 << 20)),
         options: ForwarderOptions { bytes_max: WINDOW_BYTES, ..ForwarderOptions::default() },
         metrics: metrics(),
     };
@@ -118,9 +120,9 @@ fn message() -> Operation {
     Operation { numbering: Numbering::Gateway, op: Op::Publish(publish), fragment }
 }
 
-/// Publishes as fast as the forwarder takes messages, and answers the offsets that they got, in order.
+/// Publishes as fast as the forwarder accepts messages, and returns their offsets in publish order.
 async fn publish(forwarder: Forwarder) -> Vec<u64> {
-    let mut waiting: VecDeque<oneshot::Receiver<Told>> = VecDeque::new();
+    let mut waiting: VecDeque<oneshot::Receiver<ForwarderAnswer>> = VecDeque::new();
     let mut offsets = Vec::new();
     let mut sent = 0;
     while offsets.len() < MESSAGES {
@@ -143,17 +145,17 @@ async fn publish(forwarder: Forwarder) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn under_overload_everything_is_written_once_and_everybody_gets_on() {
+async fn overload_causes_no_duplicate_writes_or_starvation() {
     let stop = CancellationToken::new();
     let leader = Arc::new(SlowLeader { machine: Mutex::new(Machine::new(GROUP)), written: Mutex::default() });
     let options =
-        BatcherOptions { bytes_max: ROOM_BYTES, entry_bytes_max: 8 << 10, ..BatcherOptions::default() };
+        BatcherOptions { bytes_max: BATCHER_BYTES, entry_bytes_max: 8 << 10, ..BatcherOptions::default() };
     let batcher = Batcher::spawn(leader.clone(), options, metrics(), stop.clone());
     let one = tokio::spawn(publish(forwarder(1, &batcher, &stop)));
     let other = tokio::spawn(publish(forwarder(2, &batcher, &stop)));
-    let one = timeout(PATIENCE, one).await.unwrap().unwrap();
-    let other = timeout(PATIENCE, other).await.unwrap().unwrap();
-    // Each in its order, neither only after the other.
+    let one = timeout(TEST_TIMEOUT, one).await.unwrap().unwrap();
+    let other = timeout(TEST_TIMEOUT, other).await.unwrap().unwrap();
+    // Each publisher's messages are in order, and neither publisher had to wait for the other to finish.
     assert!(one.is_sorted() && other.is_sorted());
     assert!(one[0] < other[MESSAGES - 1] && other[0] < one[MESSAGES - 1]);
     let (written, payload) = (*leader.written.lock().unwrap(), 2 * MESSAGES * MESSAGE_BYTES);

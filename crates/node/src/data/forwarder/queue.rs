@@ -1,80 +1,81 @@
-//! What the forwarder has unanswered: order, numbering, and what an answer means for the rest. No I/O.
+//! The forwarder's queue of unanswered operations. It keeps their order, assigns sequence numbers, and decides after
+//! each answer whether to continue, resend or open a new session. Does no I/O.
 
-use super::handle::{Answer, Command, Numbering, Wanted};
+use super::handle::{Answer, Command, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
-use quorate_machine::{Envelope, Op, Origin, Reply};
-use quorate_types::probe;
+use quorate_machine::{Envelope, Op, Origin, RenderedReply};
+use quorate_types::simulation;
 use quorate_types::{ConsumerId, Reason, Refusal, Rope, SessionId};
 use std::collections::VecDeque;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// An operation that is not answered.
-struct Unanswered {
-    origin: Place,
+/// An operation in the queue.
+struct QueuedOp {
+    origin: Sequence,
     op: Op,
     fragment: Rope,
     caller: Option<oneshot::Sender<Answer>>,
-    wanted: Wanted,
-    /// It was sent on a link that broke: whether it was done is not known.
-    doubtful: bool,
-    /// Answered out of order; leaves the queue when everything before it has.
+    on_caller_gone: OnCallerGone,
+    /// The operation was sent on a link that was lost, so it may or may not have been applied.
+    outcome_unknown: bool,
+    /// The operation has been answered. It stays in the queue until all earlier operations are answered too.
     answered: bool,
-    /// Its bytes of the forwarder's and the node's budgets; `None` once answered.
-    rooms: Option<[OwnedSemaphorePermit; 2]>,
+    /// The operation's shares of the forwarder's and the node's byte budgets. `None` once it is answered.
+    permits: Option<[OwnedSemaphorePermit; 2]>,
 }
 
-/// Where an operation stands in its session.
+/// The session and sequence number of a queued operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    /// In the gateway's session; numbered when it is first sent in it.
-    Own(Option<u64>),
+enum Sequence {
+    /// In the gateway's session. The number is assigned when the operation is first sent in that session.
+    Gateway(Option<u64>),
     /// Numbered by a client.
     Client { session: SessionId, sequence: u64 },
     /// Not numbered.
     Unnumbered,
 }
 
-/// What must follow an answer.
+/// The forwarder's next action after a response.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Next {
-    /// Nothing.
-    Go,
-    /// The way to the leader is lost, or something was lost on it: send everything unanswered again.
+pub(super) enum NextStep {
+    /// Continue normally.
+    Continue,
+    /// The link or an operation on it was lost: resend all unanswered operations.
     Resend(Refusal),
-    /// The group does not know the gateway's session (any more): open another one, then go on.
+    /// The group does not know the gateway's session: open a new one, then continue.
     OpenSession,
 }
 
 /// The unanswered operations of one group, oldest first.
 #[derive(Default)]
 pub(super) struct Queue {
-    ops: VecDeque<Unanswered>,
-    /// Id of the oldest one; ids are dense.
+    ops: VecDeque<QueuedOp>,
+    /// The ID of the oldest operation. IDs are consecutive.
     first: u64,
-    /// How many of them are sent on the present link.
+    /// Number of operations, from the front, that have been sent on the current link.
     sent: usize,
-    /// The gateway's session and the next number in it.
+    /// The gateway's session and its next sequence number.
     session: Option<(SessionId, u64)>,
 }
 
 impl Queue {
-    /// Puts an operation at the end.
+    /// Appends an operation.
     pub(super) fn push(&mut self, command: Command) {
-        let Command { operation, wanted, caller, rooms } = command;
+        let Command { operation, on_caller_gone, caller, permits } = command;
         let origin = match operation.numbering {
-            Numbering::Gateway => Place::Own(None),
-            Numbering::Client { session, sequence } => Place::Client { session, sequence },
-            Numbering::None => Place::Unnumbered,
+            Numbering::Gateway => Sequence::Gateway(None),
+            Numbering::Client { session, sequence } => Sequence::Client { session, sequence },
+            Numbering::None => Sequence::Unnumbered,
         };
-        self.ops.push_back(Unanswered {
+        self.ops.push_back(QueuedOp {
             origin,
             op: operation.op,
             fragment: operation.fragment,
             caller: Some(caller),
-            wanted,
-            doubtful: false,
+            on_caller_gone,
+            outcome_unknown: false,
             answered: false,
-            rooms: Some(rooms),
+            permits: Some(permits),
         });
     }
 
@@ -82,17 +83,17 @@ impl Queue {
         self.ops.len()
     }
 
-    /// How many were sent on the present link and are not answered.
+    /// Returns the number of operations that were sent on the current link and are still in the queue.
     pub(super) fn in_flight(&self) -> usize {
         self.sent
     }
 
-    /// A session was opened: what waits for one goes out in it.
+    /// Sets the gateway's new session. No operation is sent before this is called.
     pub(super) fn session_opened(&mut self, session: SessionId) {
         self.session = Some((session, 1));
     }
 
-    /// The next operation to send on the present link, as it goes out.
+    /// Marks the next operation as sent on the current link, and returns its ID, envelope and fragment.
     pub(super) fn send_next(&mut self) -> Option<(u64, Envelope, Rope)> {
         let (session, _) = self.session?;
         loop {
@@ -103,141 +104,147 @@ impl Queue {
             if next.answered {
                 continue;
             }
-            if next.is_forgotten() {
-                probe::sometimes("operation forgotten with its caller");
-                next.tell(session, Err(forgotten()));
+            if next.is_discardable() {
+                simulation::reached("operation dropped because its caller left");
+                next.complete(session, Err(discarded()));
                 self.trim();
                 continue;
             }
-            if let Some(reply) = reply_of_gone(&next.op, session) {
-                next.tell(session, reply);
+            if let Some(reply) = reply_for_stale_consumer(&next.op, session) {
+                next.complete(session, reply);
                 self.trim();
                 continue;
             }
             let origin = match &mut next.origin {
-                Place::Own(number) => {
-                    let sequence = *number.get_or_insert_with(|| take_number(&mut self.session));
+                Sequence::Gateway(number) => {
+                    let sequence = *number.get_or_insert_with(|| next_sequence(&mut self.session));
                     Origin::Session { session, sequence }
                 }
-                Place::Client { session, sequence } => {
+                Sequence::Client { session, sequence } => {
                     Origin::Session { session: *session, sequence: *sequence }
                 }
-                Place::Unnumbered => Origin::Leader,
+                Sequence::Unnumbered => Origin::Leader,
             };
-            let op = in_session(&next.op, session);
+            let op = with_session(&next.op, session);
             return Some((id, Envelope { origin, op }, next.fragment.clone()));
         }
     }
 
-    /// An answer came on the present link.
-    pub(super) fn answer(&mut self, id: u64, outcome: Outcome) -> Next {
+    /// Handles a response from the current link.
+    pub(super) fn answer(&mut self, id: u64, outcome: Outcome) -> NextStep {
         let Some(index) = id.checked_sub(self.first).and_then(|i| usize::try_from(i).ok()) else {
-            return Next::Go;
+            return NextStep::Continue;
         };
         if self.ops.get(index).is_none_or(|op| op.answered) {
-            return Next::Go;
+            return NextStep::Continue;
         }
         match outcome {
-            Outcome::Retry(refusal) => Next::Resend(refusal),
-            Outcome::Replied(reply) => self.replied(index, reply),
+            Outcome::Retry(refusal) => NextStep::Resend(refusal),
+            Outcome::Replied(reply) => self.handle_reply(index, reply),
         }
     }
 
-    fn replied(&mut self, index: usize, reply: Reply) -> Next {
-        let own = matches!(self.ops[index].origin, Place::Own(_));
+    fn handle_reply(&mut self, index: usize, reply: RenderedReply) -> NextStep {
+        let own = matches!(self.ops[index].origin, Sequence::Gateway(_));
         match reply.as_ref().map_err(|r| r.reason) {
             Err(Reason::SequenceGap) if self.has_predecessor(index) => {
-                let text = "an earlier operation of the session was lost on its way";
-                return Next::Resend(Refusal::new(Reason::SequenceGap, text));
+                let text = "an earlier operation of the session was lost in transit";
+                return NextStep::Resend(Refusal::new(Reason::SequenceGap, text));
             }
-            // The operations before it were enough work for their entry. It used up no number.
+            // Earlier operations used up the entry's work budget. This one did not consume its sequence number.
             Err(Reason::Overloaded) => {
-                return Next::Resend(Refusal::new(Reason::Overloaded, "the entry had enough work already"));
+                return NextStep::Resend(Refusal::new(
+                    Reason::Overloaded,
+                    "the log entry reached its work limit",
+                ));
             }
-            // A gap in the gateway's own numbers with nothing before it cannot be filled: start over.
-            Err(Reason::SequenceGap | Reason::SessionNotFound) if own => return Next::OpenSession,
-            // It may have been done before its session ended: to its client that must not look like never.
+            // No earlier operation can fill this gap in the gateway's own sequence, so start a new session.
+            Err(Reason::SequenceGap | Reason::SessionNotFound) if own => return NextStep::OpenSession,
+            // The operation may have been applied before its session ended. The client must not conclude that it was
+            // not.
             Err(reason)
                 if reason.ends_session()
-                    && self.ops[index].doubtful
-                    && matches!(self.ops[index].origin, Place::Client { .. }) =>
+                    && self.ops[index].outcome_unknown
+                    && matches!(self.ops[index].origin, Sequence::Client { .. }) =>
             {
-                let text =
-                    "the session ended before the answer came; whether the operation was done is not known";
+                let text = "the session ended before the operation was answered; its outcome is unknown";
                 let unknown = Err(Refusal::new(Reason::NoQuorum, text));
-                self.answered(index, unknown);
-                return Next::Go;
+                self.complete_at(index, unknown);
+                return NextStep::Continue;
             }
             _ => {}
         }
-        self.answered(index, reply);
-        Next::Go
+        self.complete_at(index, reply);
+        NextStep::Continue
     }
 
-    fn answered(&mut self, index: usize, reply: Reply) {
+    fn complete_at(&mut self, index: usize, reply: RenderedReply) {
         let session = self.session.map_or(SessionId::NONE, |(session, _)| session);
-        self.ops[index].tell(session, reply);
+        self.ops[index].complete(session, reply);
         self.trim();
     }
 
-    /// Whether an earlier operation of the same session is unanswered: then it will fill a gap when it is sent again.
+    /// Returns whether an earlier operation of the same session is unanswered. If so, resending it can fill a sequence
+    /// gap.
     fn has_predecessor(&self, index: usize) -> bool {
         let origin = self.ops[index].origin;
         self.ops.iter().take(index).any(|earlier| {
             !earlier.answered
                 && match (earlier.origin, origin) {
-                    (Place::Own(_), Place::Own(_)) => true,
+                    (Sequence::Gateway(_), Sequence::Gateway(_)) => true,
                     (
-                        Place::Client { session: a, sequence: n },
-                        Place::Client { session: b, sequence: m },
+                        Sequence::Client { session: a, sequence: n },
+                        Sequence::Client { session: b, sequence: m },
                     ) => a == b && n < m,
                     _ => false,
                 }
         })
     }
 
-    /// The link is given up: everything unanswered is to be sent again.
+    /// Records that the link was dropped. All unanswered operations will be sent again.
     pub(super) fn link_lost(&mut self) {
         if self.sent > 0 {
-            probe::sometimes("operations sent again by a gateway");
+            simulation::reached("operations resent by a gateway");
         }
         for op in self.ops.iter_mut().take(self.sent) {
-            op.doubtful = true;
+            op.outcome_unknown = true;
         }
         self.sent = 0;
     }
 
-    /// The gateway's session is gone, and the link with it. What may have been done in the session is answered so; what certainly
-    /// was not is numbered anew in the next one.
+    /// Records that the gateway's session, and with it the link, is lost. Operations that may have been applied in that
+    /// session fail with `NO_QUORUM`. Its other operations get new sequence numbers in the next session.
     pub(super) fn session_lost(&mut self) {
         let old = self.session.take().map_or(SessionId::NONE, |(session, _)| session);
         let sent = std::mem::take(&mut self.sent);
         for (at, op) in self.ops.iter_mut().enumerate().filter(|(_, op)| !op.answered) {
-            if !matches!(op.origin, Place::Own(_)) {
-                // Of another session: its answer was perhaps on its way.
-                op.doubtful |= at < sent;
-            } else if op.doubtful {
-                probe::sometimes("operation unknown with its session");
-                let text =
-                    "the node's session with the group ended; whether the operation was done is not known";
-                op.tell(old, Err(Refusal::new(Reason::NoQuorum, text)));
+            if !matches!(op.origin, Sequence::Gateway(_)) {
+                // Not in the gateway's session. If it was sent, its answer may have been in transit.
+                op.outcome_unknown |= at < sent;
+            } else if op.outcome_unknown {
+                simulation::reached("operation outcome lost with its session");
+                let text = "the node's session with the group ended; the outcome of the operation is unknown";
+                op.complete(old, Err(Refusal::new(Reason::NoQuorum, text)));
             } else {
-                op.origin = Place::Own(None);
+                op.origin = Sequence::Gateway(None);
             }
         }
         self.trim();
     }
 
-    /// Lets go of what clients have sent who have gone, unless it is on its way on the present link. They send it again, under
-    /// the same numbers, on others: while there is no leader each attempt would leave a copy here, until there is no room for any group.
-    pub(super) fn forget_repeated(&mut self) {
+    /// Discards operations whose callers are gone, unless they are in flight on the current link.
+    ///
+    /// Clients retry with the same sequence numbers on new connections. While there is no leader, each retry would
+    /// leave another copy here, until the node's budget for all groups is used up.
+    pub(super) fn discard_abandoned(&mut self) {
         let session = self.session.map_or(SessionId::NONE, |(session, _)| session);
-        let is_repeated = |op: &&mut Unanswered| {
-            op.is_forgotten() || (matches!(op.origin, Place::Client { .. }) && !op.is_awaited())
+        let is_abandoned = |op: &&mut QueuedOp| {
+            op.is_discardable() || (matches!(op.origin, Sequence::Client { .. }) && !op.is_awaited())
         };
         let waiting = self.ops.iter_mut().skip(self.sent);
-        waiting.filter(is_repeated).for_each(|op| op.tell(session, Err(forgotten())));
-        // What was not sent has no number on the link yet, and what is in front of it may be there for long.
+        waiting.filter(is_abandoned).for_each(|op| op.complete(session, Err(discarded())));
+        // Remove them from the middle of the queue, because earlier operations may stay for a long time. This is safe
+        // because unsent operations have no ID on the link yet.
         let (mut at, sent) = (0, self.sent);
         self.ops.retain(|op| {
             at += 1;
@@ -246,15 +253,15 @@ impl Queue {
         self.trim();
     }
 
-    /// Nothing can be sent any more: everything is answered so.
+    /// Fails all operations with `refusal`. Used when the forwarder stops.
     pub(super) fn abandon(&mut self, refusal: &Refusal) {
         for op in &mut self.ops {
-            op.tell(SessionId::NONE, Err(refusal.clone()));
+            op.complete(SessionId::NONE, Err(refusal.clone()));
         }
         self.trim();
     }
 
-    /// Lets go of what is answered at the front.
+    /// Removes answered operations from the front.
     fn trim(&mut self) {
         while self.ops.front().is_some_and(|op| op.answered) {
             self.ops.pop_front();
@@ -264,44 +271,47 @@ impl Queue {
     }
 }
 
-impl Unanswered {
+impl QueuedOp {
     fn is_awaited(&self) -> bool {
         self.caller.as_ref().is_some_and(|caller| !caller.is_closed())
     }
 
-    /// It was never sent, and nobody would hear of it.
-    fn is_forgotten(&self) -> bool {
-        let numbered = matches!(self.origin, Place::Own(Some(_)));
-        self.wanted == Wanted::WhileAwaited && !self.is_awaited() && !self.doubtful && !numbered
+    /// Returns whether the operation can be discarded: it was never sent, and its caller has stopped waiting.
+    fn is_discardable(&self) -> bool {
+        let numbered = matches!(self.origin, Sequence::Gateway(Some(_)));
+        self.on_caller_gone == OnCallerGone::Discard
+            && !self.is_awaited()
+            && !self.outcome_unknown
+            && !numbered
     }
 
-    fn tell(&mut self, session: SessionId, reply: Reply) {
+    fn complete(&mut self, session: SessionId, reply: RenderedReply) {
         self.answered = true;
-        // What it holds goes with the room that it takes.
-        (self.op, self.fragment, self.rooms) = (Op::Tick, Rope::new(), None);
+        // Free the operation's memory together with its share of the budgets.
+        (self.op, self.fragment, self.permits) = (Op::Tick, Rope::new(), None);
         if let Some(caller) = self.caller.take() {
             drop(caller.send(Answer { session, reply }));
         }
     }
 }
 
-fn forgotten() -> Refusal {
-    Refusal::new(Reason::Unavailable, "nobody waits for the answer: not done")
+fn discarded() -> Refusal {
+    Refusal::new(Reason::Unavailable, "the operation was discarded because its caller stopped waiting")
 }
 
-fn take_number(session: &mut Option<(SessionId, u64)>) -> u64 {
+fn next_sequence(session: &mut Option<(SessionId, u64)>) -> u64 {
     match session {
         Some((_, next)) => {
             let taken = *next;
             *next += 1;
             taken
         }
-        // Not reached: nothing is sent without a session. Zero is no valid number, the machine would refuse it.
+        // Unreachable, because nothing is sent without a session. The state machine would refuse the invalid number 0.
         None => 0,
     }
 }
 
-/// The consumer of whose connection an operation speaks.
+/// Returns the consumer that an operation refers to, if any.
 fn consumer_of(op: &Op) -> Option<ConsumerId> {
     match op {
         Op::Attach { consumer, .. }
@@ -312,8 +322,8 @@ fn consumer_of(op: &Op) -> Option<ConsumerId> {
     }
 }
 
-/// An attach is written without a session: the consumer belongs to the one in which it is sent.
-fn in_session(op: &Op, session: SessionId) -> Op {
+/// Fills in the session of an attach: a consumer belongs to the session in which its attach is sent.
+fn with_session(op: &Op, session: SessionId) -> Op {
     let mut op = op.clone();
     if let Op::Attach { consumer, .. } = &mut op {
         consumer.session = session;
@@ -321,8 +331,9 @@ fn in_session(op: &Op, session: SessionId) -> Op {
     op
 }
 
-/// The reply to an operation of a consumer that ended with its session: asking the group would say no more.
-fn reply_of_gone(op: &Op, session: SessionId) -> Option<Reply> {
+/// Returns the reply to an operation whose consumer ended with an earlier session. The group would give the same reply,
+/// so the operation need not be sent.
+fn reply_for_stale_consumer(op: &Op, session: SessionId) -> Option<RenderedReply> {
     let consumer = consumer_of(op)?;
     if consumer.session == session || matches!(op, Op::Attach { .. }) {
         return None;

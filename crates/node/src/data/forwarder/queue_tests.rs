@@ -1,3 +1,4 @@
+//! Tests of ordering, sequence numbers and resending in the forwarder's queue.
 use super::*;
 use crate::data::forwarder::Operation;
 use quorate_machine::Answer as Done;
@@ -6,26 +7,31 @@ use tokio::sync::Semaphore;
 
 const SESSION: SessionId = SessionId::new(7);
 
-/// Puts an operation in and returns where its answer comes.
+/// Queues an operation and returns the receiver for its answer.
 fn push(queue: &mut Queue, numbering: Numbering, op: Op) -> oneshot::Receiver<Answer> {
-    push_wanted(queue, numbering, op, Wanted::Always)
+    push_with_policy(queue, numbering, op, OnCallerGone::Send)
 }
 
-fn push_wanted(queue: &mut Queue, numbering: Numbering, op: Op, wanted: Wanted) -> oneshot::Receiver<Answer> {
+fn push_with_policy(
+    queue: &mut Queue,
+    numbering: Numbering,
+    op: Op,
+    on_caller_gone: OnCallerGone,
+) -> oneshot::Receiver<Answer> {
     let (caller, answer) = oneshot::channel();
-    let room = Arc::new(Semaphore::new(2));
-    let take = || Arc::clone(&room).try_acquire_owned().unwrap();
-    let rooms = [take(), take()];
+    let budget = Arc::new(Semaphore::new(2));
+    let take = || Arc::clone(&budget).try_acquire_owned().unwrap();
+    let permits = [take(), take()];
     let operation = Operation { numbering, op, fragment: Rope::new() };
-    queue.push(Command { operation, wanted, caller, rooms });
+    queue.push(Command { operation, on_caller_gone, caller, permits });
     answer
 }
 
-fn own(queue: &mut Queue) -> oneshot::Receiver<Answer> {
+fn push_gateway_op(queue: &mut Queue) -> oneshot::Receiver<Answer> {
     push(queue, Numbering::Gateway, Op::Tick)
 }
 
-fn client(queue: &mut Queue, sequence: u64) -> oneshot::Receiver<Answer> {
+fn push_client_op(queue: &mut Queue, sequence: u64) -> oneshot::Receiver<Answer> {
     push(queue, Numbering::Client { session: SessionId::new(99), sequence }, Op::Tick)
 }
 
@@ -54,7 +60,7 @@ fn open() -> Queue {
 #[test]
 fn nothing_is_sent_before_the_session_is_open() {
     let mut queue = Queue::default();
-    let _answers = [own(&mut queue), client(&mut queue, 1)];
+    let _answers = [push_gateway_op(&mut queue), push_client_op(&mut queue, 1)];
     assert!(queue.send_next().is_none());
     queue.session_opened(SESSION);
     assert_eq!(send_all(&mut queue).len(), 2);
@@ -63,31 +69,31 @@ fn nothing_is_sent_before_the_session_is_open() {
 #[test]
 fn an_operation_whose_caller_has_gone_is_not_sent_late() {
     let mut queue = Queue::default();
-    let gone = push_wanted(&mut queue, Numbering::Gateway, Op::Tick, Wanted::WhileAwaited);
-    let _waits = push_wanted(&mut queue, Numbering::Gateway, Op::Tick, Wanted::WhileAwaited);
+    let gone = push_with_policy(&mut queue, Numbering::Gateway, Op::Tick, OnCallerGone::Discard);
+    let _waits = push_with_policy(&mut queue, Numbering::Gateway, Op::Tick, OnCallerGone::Discard);
     drop(gone);
-    drop(own(&mut queue));
+    drop(push_gateway_op(&mut queue));
     queue.session_opened(SESSION);
-    // The second and the third, which nobody waits for and which tells what happened.
+    // The second is still awaited. The third is not, but is sent regardless of its caller.
     assert_eq!(send_all(&mut queue), [(1, numbered(SESSION, 1)), (2, numbered(SESSION, 2))]);
-    // What was sent keeps its place, whoever waits: it may have been done.
-    let sent = push_wanted(&mut queue, Numbering::Gateway, Op::Tick, Wanted::WhileAwaited);
+    // A sent operation stays queued even without a caller, because it may have been applied.
+    let sent = push_with_policy(&mut queue, Numbering::Gateway, Op::Tick, OnCallerGone::Discard);
     assert_eq!(send_all(&mut queue), [(3, numbered(SESSION, 3))]);
     drop(sent);
     queue.link_lost();
     assert_eq!(send_all(&mut queue).len(), 3);
-    // In the next session what may have been done is not done again.
+    // Operations that may have been applied are not sent again in the next session.
     queue.session_lost();
     queue.session_opened(SessionId::new(8));
     assert_eq!(send_all(&mut queue), []);
 }
 
 #[test]
-fn what_clients_repeat_elsewhere_takes_no_room_behind_what_waits() {
+fn abandoned_client_operations_are_removed_behind_a_waiting_one() {
     let mut queue = open();
-    let first = own(&mut queue);
-    (1..=3).for_each(|sequence| drop(client(&mut queue, sequence)));
-    queue.forget_repeated();
+    let first = push_gateway_op(&mut queue);
+    (1..=3).for_each(|sequence| drop(push_client_op(&mut queue, sequence)));
+    queue.discard_abandoned();
     assert_eq!(queue.len(), 1);
     assert_eq!(send_all(&mut queue).len(), 1);
     drop(first);
@@ -96,7 +102,7 @@ fn what_clients_repeat_elsewhere_takes_no_room_behind_what_waits() {
 #[test]
 fn operations_are_sent_again_in_order_under_the_same_numbers() {
     let mut queue = open();
-    let _answers = [own(&mut queue), client(&mut queue, 41), own(&mut queue)];
+    let _answers = [push_gateway_op(&mut queue), push_client_op(&mut queue, 41), push_gateway_op(&mut queue)];
     let first = send_all(&mut queue);
     let origins: Vec<Origin> = first.iter().map(|(_, origin)| *origin).collect();
     assert_eq!(origins, [numbered(SESSION, 1), numbered(SessionId::new(99), 41), numbered(SESSION, 2)]);
@@ -105,11 +111,11 @@ fn operations_are_sent_again_in_order_under_the_same_numbers() {
 }
 
 #[test]
-fn what_was_answered_is_not_sent_again() {
+fn answered_operation_is_not_resent() {
     let mut queue = open();
-    let mut answers = [own(&mut queue), own(&mut queue), own(&mut queue)];
+    let mut answers = [push_gateway_op(&mut queue), push_gateway_op(&mut queue), push_gateway_op(&mut queue)];
     let sent = send_all(&mut queue);
-    assert_eq!(queue.answer(sent[1].0, done()), Next::Go);
+    assert_eq!(queue.answer(sent[1].0, done()), NextStep::Continue);
     assert!(answers[1].try_recv().is_ok());
     queue.link_lost();
     let again: Vec<u64> = send_all(&mut queue).iter().map(|(id, _)| *id).collect();
@@ -119,32 +125,32 @@ fn what_was_answered_is_not_sent_again() {
 #[test]
 fn a_gap_behind_an_unanswered_operation_is_filled_by_sending_again() {
     let mut queue = open();
-    let _answers = [client(&mut queue, 1), client(&mut queue, 2)];
+    let _answers = [push_client_op(&mut queue, 1), push_client_op(&mut queue, 2)];
     let sent = send_all(&mut queue);
-    assert!(matches!(queue.answer(sent[1].0, refused(Reason::SequenceGap)), Next::Resend(_)));
+    assert!(matches!(queue.answer(sent[1].0, refused(Reason::SequenceGap)), NextStep::Resend(_)));
 }
 
 #[test]
-fn a_gap_that_the_client_made_is_the_clients_answer() {
+fn client_sequence_gap_is_returned_to_the_client() {
     let mut queue = open();
-    let _other = own(&mut queue);
-    let mut answer = client(&mut queue, 5);
+    let _other = push_gateway_op(&mut queue);
+    let mut answer = push_client_op(&mut queue, 5);
     let sent = send_all(&mut queue);
-    assert_eq!(queue.answer(sent[1].0, refused(Reason::SequenceGap)), Next::Go);
+    assert_eq!(queue.answer(sent[1].0, refused(Reason::SequenceGap)), NextStep::Continue);
     assert_eq!(answer.try_recv().unwrap().reply.unwrap_err().reason, Reason::SequenceGap);
 }
 
 #[test]
-fn after_the_loss_of_the_session_the_doubtful_are_answered_and_the_rest_is_numbered_anew() {
+fn session_loss_fails_unknown_operations_and_renumbers_the_rest() {
     let mut queue = open();
-    let mut doubtful = own(&mut queue);
+    let mut unknown = push_gateway_op(&mut queue);
     send_all(&mut queue);
     queue.link_lost();
-    let mut certain = own(&mut queue);
+    let mut certain = push_gateway_op(&mut queue);
     let sent = send_all(&mut queue);
-    assert_eq!(queue.answer(sent[0].0, refused(Reason::SessionNotFound)), Next::OpenSession);
+    assert_eq!(queue.answer(sent[0].0, refused(Reason::SessionNotFound)), NextStep::OpenSession);
     queue.session_lost();
-    assert_eq!(doubtful.try_recv().unwrap().reply.unwrap_err().reason, Reason::NoQuorum);
+    assert_eq!(unknown.try_recv().unwrap().reply.unwrap_err().reason, Reason::NoQuorum);
     assert!(certain.try_recv().is_err());
     let next = SessionId::new(8);
     queue.session_opened(next);
@@ -152,25 +158,25 @@ fn after_the_loss_of_the_session_the_doubtful_are_answered_and_the_rest_is_numbe
 }
 
 #[test]
-fn an_unknown_session_of_a_client_is_the_clients_answer() {
+fn unknown_client_session_is_returned_to_the_client() {
     let mut queue = open();
-    let mut answer = client(&mut queue, 1);
+    let mut answer = push_client_op(&mut queue, 1);
     let sent = send_all(&mut queue);
-    assert_eq!(queue.answer(sent[0].0, refused(Reason::SessionNotFound)), Next::Go);
+    assert_eq!(queue.answer(sent[0].0, refused(Reason::SessionNotFound)), NextStep::Continue);
     assert_eq!(answer.try_recv().unwrap().reply.unwrap_err().reason, Reason::SessionNotFound);
 }
 
 #[test]
-fn rule_8_what_may_have_been_done_before_its_session_ended_is_not_answered_as_never_done() {
+fn rule_8_resent_operation_of_ended_session_has_unknown_outcome() {
     for ended in [Reason::SessionNotFound, Reason::ProducerFenced, Reason::ProducerExpired] {
         let mut queue = open();
-        let mut answers = [client(&mut queue, 1), client(&mut queue, 2)];
+        let mut answers = [push_client_op(&mut queue, 1), push_client_op(&mut queue, 2)];
         queue.send_next();
-        // Done by a leader that died before it answered; the session ended before the next one led.
+        // A leader applied it and died before answering. The session ended before the next leader was elected.
         queue.link_lost();
         let sent = send_all(&mut queue);
         for (id, _) in &sent {
-            assert_eq!(queue.answer(*id, refused(ended)), Next::Go);
+            assert_eq!(queue.answer(*id, refused(ended)), NextStep::Continue);
         }
         let reasons = answers.each_mut().map(|answer| answer.try_recv().unwrap().reply.unwrap_err().reason);
         assert_eq!(reasons, [Reason::NoQuorum, ended]);
@@ -178,18 +184,18 @@ fn rule_8_what_may_have_been_done_before_its_session_ended_is_not_answered_as_ne
 }
 
 #[test]
-fn rule_8_what_may_have_been_done_while_the_gateways_session_was_lost_is_not_answered_as_never_done() {
+fn rule_8_operation_in_flight_at_gateway_session_loss_has_unknown_outcome() {
     let mut queue = open();
-    let _own = own(&mut queue);
-    let mut sent = client(&mut queue, 1);
+    let _own = push_gateway_op(&mut queue);
+    let mut sent = push_client_op(&mut queue, 1);
     let first = send_all(&mut queue);
-    let mut waiting = client(&mut queue, 2);
-    assert_eq!(queue.answer(first[0].0, refused(Reason::SessionNotFound)), Next::OpenSession);
-    // The client's operation was done. Its answer comes on a link that is not listened to any more.
+    let mut waiting = push_client_op(&mut queue, 2);
+    assert_eq!(queue.answer(first[0].0, refused(Reason::SessionNotFound)), NextStep::OpenSession);
+    // The client's operation was applied, but its answer arrives on a link that has been dropped.
     queue.session_lost();
     queue.session_opened(SessionId::new(8));
     for (id, _) in &send_all(&mut queue)[1..] {
-        assert_eq!(queue.answer(*id, refused(Reason::ProducerFenced)), Next::Go);
+        assert_eq!(queue.answer(*id, refused(Reason::ProducerFenced)), NextStep::Continue);
     }
     let reason =
         |answer: &mut oneshot::Receiver<Answer>| answer.try_recv().unwrap().reply.unwrap_err().reason;
@@ -198,7 +204,7 @@ fn rule_8_what_may_have_been_done_while_the_gateways_session_was_lost_is_not_ans
 }
 
 #[test]
-fn operations_of_consumers_of_a_former_session_are_answered_without_asking() {
+fn operations_of_stale_consumers_are_answered_locally() {
     let mut queue = open();
     let old = ConsumerId { session: SessionId::new(3), number: 1 };
     let mut settle = push(&mut queue, Numbering::Gateway, Op::Settle { consumer: old, settlements: vec![] });
@@ -226,10 +232,10 @@ fn an_attach_belongs_to_the_session_in_which_it_is_sent() {
 }
 
 #[test]
-fn an_answer_to_nobody_changes_nothing() {
+fn answer_with_unknown_id_is_ignored() {
     let mut queue = open();
-    let _answer = own(&mut queue);
+    let _answer = push_gateway_op(&mut queue);
     let sent = send_all(&mut queue);
-    assert_eq!(queue.answer(sent[0].0 + 7, refused(Reason::SessionNotFound)), Next::Go);
+    assert_eq!(queue.answer(sent[0].0 + 7, refused(Reason::SessionNotFound)), NextStep::Continue);
     assert_eq!(queue.len(), 1);
 }

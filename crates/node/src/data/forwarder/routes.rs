@@ -1,33 +1,32 @@
-//! The ways to a group's leader in a real node.
+//! The production implementation of `Routes`: links to the local batcher, or over a `Peers.Forward` stream.
 
-use super::codec;
-use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, answered};
+use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, link_response};
 use crate::cluster::peer_pool::PeerPool;
 use crate::data::batcher::{Batcher, Outcome};
 use futures::StreamExt;
 use quorate_consensus::{Group, Leadership};
-use quorate_machine::Machine;
+use quorate_machine::{Machine, entry};
 use quorate_types::{BootId, ClusterId, GroupId, Reason, Refusal, Voter};
 use quorate_wire::peer::{self, ForwardRequest, forward_response};
-use quorate_wire::{PEER_BYTES_MAX, member, parted, refusal_of, refusal_of_forward};
+use quorate_wire::{PEER_BYTES_MAX, member, refusal_of, refusal_of_forward, vectored_body};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-/// Leader and ways of one group, from its local replica.
+/// Finds one group's leader through the local replica, and opens links to it.
 pub(crate) struct GroupRoutes {
-    /// The replica here.
+    /// The local replica.
     pub(crate) group: Group,
-    /// Used while this node leads.
+    /// The local batcher, used while this node leads.
     pub(crate) batcher: Batcher,
-    /// Dials the others.
+    /// Connections to the other nodes.
     pub(crate) peers: Arc<PeerPool>,
-    /// The cluster, said in the first request of each stream.
+    /// The cluster ID, sent in the first request of each stream.
     pub(crate) cluster: ClusterId,
-    /// This node.
+    /// This node's ID and incarnation.
     pub(crate) me: Voter,
-    /// Operations in flight per link.
+    /// Maximum number of operations in flight per link.
     pub(crate) in_flight_ops_max: usize,
 }
 
@@ -71,7 +70,7 @@ impl Routes for GroupRoutes {
     }
 }
 
-/// The method of `quorate.peer.v1.Peers`.
+/// The gRPC path of the `Forward` method.
 const FORWARD: &str = "/quorate.peer.v1.Peers/Forward";
 
 /// One `Peers.Forward` stream.
@@ -90,20 +89,20 @@ impl Stream {
                 link: intro.take(),
                 id,
                 group: group.get(),
-                envelope: codec::encode_envelope(&envelope),
+                envelope: entry::encode_envelope(&envelope),
                 ..ForwardRequest::default()
             };
             request.with_fragment(fragment)
         });
-        let refusal = match parted::stream(&mut channel, FORWARD, requests, PEER_BYTES_MAX).await {
-            Ok(responses) => self.answers(responses).await,
+        let refusal = match vectored_body::stream(&mut channel, FORWARD, requests, PEER_BYTES_MAX).await {
+            Ok(responses) => self.relay_responses(responses).await,
             Err(status) => refusal_of(&status),
         };
         drop(self.events.broken.send((self.link, refusal)));
     }
 
-    /// Hands answers on until the stream ends, and says why it did.
-    async fn answers(&self, mut responses: tonic::Streaming<peer::ForwardResponse>) -> Refusal {
+    /// Passes responses to the forwarder until the stream ends, and returns the reason why it ended.
+    async fn relay_responses(&self, mut responses: tonic::Streaming<peer::ForwardResponse>) -> Refusal {
         loop {
             let response = match responses.message().await {
                 Ok(Some(response)) => response,
@@ -111,16 +110,21 @@ impl Stream {
                 Err(status) => return refusal_of(&status),
             };
             let outcome = match response.outcome {
-                Some(forward_response::Outcome::Reply(reply)) => match codec::decode_reply(&reply) {
+                Some(forward_response::Outcome::Reply(reply)) => match entry::decode_reply(&reply) {
                     Ok(reply) => Outcome::Replied(reply),
-                    Err(error) => return Refusal::new(Reason::Unavailable, error.to_string()),
+                    Err(error) => {
+                        return Refusal::new(
+                            Reason::Unavailable,
+                            format!("cannot decode a peer's reply: {error}"),
+                        );
+                    }
                 },
                 Some(forward_response::Outcome::Error(error)) => Outcome::Retry(refusal_of_forward(&error)),
                 None => {
                     return Refusal::new(Reason::Unavailable, "the leader sent an answer without an outcome");
                 }
             };
-            if self.events.answers.send(answered(self.link, response.id, outcome)).is_err() {
+            if self.events.answers.send(link_response(self.link, response.id, outcome)).is_err() {
                 return super::link::link_lost();
             }
         }

@@ -1,12 +1,13 @@
-//! The task that drives a group's queue of operations to its leader.
+//! The forwarder's task: opens links to the leader, opens the gateway's session with `OpenNodeSession`, sends queued operations,
+//! and retries with backoff.
 
 use super::handle::{Command, ForwarderOptions, ForwarderParts, stopped};
 use super::link::{Link, LinkEvents, Request, Route, Routes, link_lost};
-use super::queue::{Next, Queue};
+use super::queue::{NextStep, Queue};
 use crate::cluster::identity::BootCounter;
-use crate::data::batcher::{Answered, Outcome};
+use crate::data::batcher::{LinkResponse, Outcome};
 use crate::observe::metrics::DataMetrics;
-use quorate_machine::{Answer, Envelope, Op, Origin, Reply};
+use quorate_machine::{Answer, Envelope, Op, Origin, RenderedReply};
 use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,13 +16,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// The mark of the request that opens the gateway's session: no operation of the queue ever gets it.
+/// The request ID of the `OpenNodeSession` that opens the gateway's session. No queued operation ever has this ID.
 const HELLO: u64 = u64::MAX;
-/// Doublings of the first wait: with 20 ms, up to 320 ms between attempts, well within an election.
+/// How often the backoff doubles. From 20 ms that gives up to 320 ms between attempts, well within an election.
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
-/// While nothing is answered for so long, what nobody waits for any more is looked for, each time again.
-const FORGET_AFTER: Duration = Duration::from_secs(1);
-/// Commands and answers taken per wake-up before anything else has its turn.
+/// While no answers arrive, operations whose callers are gone are discarded at this interval.
+const DISCARD_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of commands or responses handled per wake-up, so that other events are not starved.
 const BURST: usize = 1_024;
 
 pub(super) struct Task {
@@ -34,21 +35,21 @@ pub(super) struct Task {
     commands: mpsc::Receiver<Command>,
     session: watch::Sender<Option<SessionId>>,
     renew: watch::Receiver<Option<SessionId>>,
-    unanswered: Arc<AtomicUsize>,
+    pending_operations: Arc<AtomicUsize>,
     queue: Queue,
     link: Option<(Route, Link)>,
-    /// Number of the present link; what comes from earlier ones is ignored.
+    /// The ID of the current link. Events from earlier links are ignored.
     link_number: u64,
     hello_sent: bool,
-    /// Consecutive failures, and until when nothing is tried.
+    /// Number of consecutive failures, which determines the backoff in `wait_until`.
     failures: u32,
     wait_until: Option<Instant>,
-    /// When the link last answered, or was first given something to answer.
-    progress: Instant,
-    /// Since when nothing was answered; or since when it is known what nobody waits for.
+    /// When the link last answered, or when it went from idle to having an operation in flight.
+    last_progress: Instant,
+    /// The later of the last reply and the last scan for operations whose callers are gone.
     quiet_since: Instant,
     events: LinkEvents,
-    answers: mpsc::UnboundedReceiver<Answered>,
+    answers: mpsc::UnboundedReceiver<LinkResponse>,
     broken: mpsc::UnboundedReceiver<(u64, Refusal)>,
 }
 
@@ -58,7 +59,7 @@ impl Task {
         commands: mpsc::Receiver<Command>,
         session: watch::Sender<Option<SessionId>>,
         renew: watch::Receiver<Option<SessionId>>,
-        unanswered: Arc<AtomicUsize>,
+        pending_operations: Arc<AtomicUsize>,
     ) -> Self {
         let (answers_tx, answers) = mpsc::unbounded_channel();
         let (broken_tx, broken) = mpsc::unbounded_channel();
@@ -72,14 +73,14 @@ impl Task {
             commands,
             session,
             renew,
-            unanswered,
+            pending_operations,
             queue: Queue::default(),
             link: None,
             link_number: 0,
             hello_sent: false,
             failures: 0,
             wait_until: None,
-            progress: Instant::now(),
+            last_progress: Instant::now(),
             quiet_since: Instant::now(),
             events: LinkEvents { answers: answers_tx, broken: broken_tx },
             answers,
@@ -90,9 +91,9 @@ impl Task {
     pub(super) async fn run(mut self, stop: CancellationToken) {
         let mut leadership = self.routes.changed();
         loop {
-            self.pump();
-            let patience = self.progress + self.options.answer_timeout;
-            let forget_at = self.quiet_since + FORGET_AFTER;
+            self.send_pending();
+            let answer_deadline = self.last_progress + self.options.answer_timeout;
+            let discard_at = self.quiet_since + DISCARD_INTERVAL;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -105,12 +106,12 @@ impl Task {
                     Err(_) => break,
                 },
                 Ok(()) = self.renew.changed() => self.on_renew(),
-                () = sleep_until(self.wait_until.unwrap_or(patience)), if self.wait_until.is_some() => {
+                () = sleep_until(self.wait_until.unwrap_or(answer_deadline)), if self.wait_until.is_some() => {
                     self.wait_until = None;
                 }
-                () = sleep_until(patience), if self.awaits_answer() => self.lose_link(&link_lost()),
-                () = sleep_until(forget_at), if self.queue.len() > 0 => {
-                    self.queue.forget_repeated();
+                () = sleep_until(answer_deadline), if self.awaits_answer() => self.lose_link(&link_lost()),
+                () = sleep_until(discard_at), if self.queue.len() > 0 => {
+                    self.queue.discard_abandoned();
                     self.quiet_since = Instant::now();
                 }
                 command = self.commands.recv(), if self.queue.len() < self.options.ops_max => match command {
@@ -122,7 +123,7 @@ impl Task {
         self.finish();
     }
 
-    /// Answers everything that was taken in: it may still be done, but nobody here will know.
+    /// Fails all accepted operations. Those already sent may still be applied, but this node will not learn the result.
     fn finish(&mut self) {
         self.session.send_replace(None);
         self.commands.close();
@@ -130,7 +131,7 @@ impl Task {
             self.queue.push(command);
         }
         self.queue.abandon(&stopped(self.group));
-        self.unanswered.store(0, Ordering::Relaxed);
+        self.pending_operations.store(0, Ordering::Relaxed);
     }
 
     fn on_command(&mut self, command: Command) {
@@ -155,28 +156,28 @@ impl Task {
         if !same {
             self.drop_link();
         }
-        // A change is the best moment to try: whatever was waited for may have happened.
+        // Skip the backoff: a leadership change is the likeliest moment for a retry to succeed.
         self.wait_until = None;
     }
 
     fn on_renew(&mut self) {
         let unknown = *self.renew.borrow_and_update();
         if unknown.is_some() && unknown == *self.session.borrow() {
-            // Unlike a refusal on the link, this says nothing of what the link has not answered yet.
+            // Unlike a refusal on the link, this leaves the outcome of the operations in flight unknown.
             self.drop_link();
             self.lose_session();
         }
     }
 
-    /// Whether something was sent to another node that is not answered. Nothing is lost on the way to this node's own
-    /// batcher: sending it again would only pile up.
+    /// Returns whether a request to another node is unanswered. A local link needs no timeout: it loses nothing, and
+    /// resending would only pile up duplicates.
     fn awaits_answer(&self) -> bool {
         matches!(self.link, Some((Route::Remote { .. }, _)))
             && (self.queue.in_flight() > 0 || (self.hello_sent && self.session.borrow().is_none()))
     }
 
-    /// Sends what may be sent.
-    fn pump(&mut self) {
+    /// Opens a link and a session if needed, then sends queued operations up to the in-flight limit.
+    fn send_pending(&mut self) {
         if self.wait_until.is_some() {
             return;
         }
@@ -187,10 +188,11 @@ impl Task {
             if !self.hello_sent {
                 self.hello_sent = true;
                 if let Some(newest) = self.routes.newest_boot() {
-                    // The group remembers a start that this disk does not: it was lost, and the wall clock went back.
+                    // The group may know a higher boot ID than this disk, if the disk was lost and the wall clock went
+                    // back.
                     self.boots.raise_above(newest);
                 }
-                let op = Op::Hello { node: self.me, boot: self.boots.next() };
+                let op = Op::OpenNodeSession { node: self.me, boot: self.boots.next() };
                 self.send(HELLO, Envelope { origin: Origin::Leader, op }, Rope::new());
             }
             return;
@@ -200,20 +202,20 @@ impl Task {
             match self.queue.send_next() {
                 Some((id, envelope, fragment)) => {
                     if idle {
-                        self.progress = Instant::now();
+                        self.last_progress = Instant::now();
                     }
                     self.send(id, envelope, fragment);
                 }
                 None => break,
             }
         }
-        self.count();
+        self.update_pending_operations();
     }
 
     fn open_link(&mut self) -> bool {
         let Some(route) = self.routes.route() else { return false };
         self.link_number += 1;
-        self.progress = Instant::now();
+        self.last_progress = Instant::now();
         match self.routes.open(&route, self.link_number, self.events.clone()) {
             Ok(link) => {
                 self.link = Some((route, link));
@@ -236,21 +238,21 @@ impl Task {
         }
     }
 
-    fn on_answers(&mut self, first: Answered) {
+    fn on_answers(&mut self, first: LinkResponse) {
         let mut taken = 1;
         let mut next = Some(first);
         while let Some(answered) = next {
             if answered.link == self.link_number && self.link.is_some() {
-                self.progress = Instant::now();
+                self.last_progress = Instant::now();
                 if matches!(answered.outcome, Outcome::Replied(_)) {
-                    self.quiet_since = self.progress;
+                    self.quiet_since = self.last_progress;
                 }
                 self.on_answer(answered.id, answered.outcome);
             }
             taken += 1;
             next = if taken > BURST { None } else { self.answers.try_recv().ok() };
         }
-        self.count();
+        self.update_pending_operations();
     }
 
     fn on_answer(&mut self, id: u64, outcome: Outcome) {
@@ -258,14 +260,14 @@ impl Task {
             return self.on_hello(outcome);
         }
         match self.queue.answer(id, outcome) {
-            Next::Go => self.failures = 0,
-            Next::Resend(refusal) => self.lose_link(&refusal),
-            Next::OpenSession => self.lose_session(),
+            NextStep::Continue => self.failures = 0,
+            NextStep::Resend(refusal) => self.lose_link(&refusal),
+            NextStep::OpenSession => self.lose_session(),
         }
     }
 
     fn on_hello(&mut self, outcome: Outcome) {
-        let reply: Reply = match outcome {
+        let reply: RenderedReply = match outcome {
             Outcome::Replied(reply) => reply,
             Outcome::Retry(refusal) => Err(refusal),
         };
@@ -276,28 +278,29 @@ impl Task {
                 self.queue.session_opened(session);
                 self.session.send_replace(Some(session));
             }
-            Ok(other) => {
-                self.lose_link(&Refusal::new(Reason::NotReady, format!("Hello was answered {other:?}")))
-            }
-            // STALE_BOOT among them: the next attempt has a newer number.
+            Ok(other) => self.lose_link(&Refusal::new(
+                Reason::NotReady,
+                format!("unexpected answer when opening a session: {other:?}"),
+            )),
+            // This includes STALE_BOOT: the next attempt uses a higher boot ID.
             Err(refusal) => self.lose_link(&refusal),
         }
     }
 
-    /// The way to the leader failed: tries again later, from the oldest unanswered operation on.
+    /// Drops a failed link. After a backoff, the task resends from the oldest unanswered operation.
     fn lose_link(&mut self, refusal: &Refusal) {
         let doublings = self.failures.min(BACKOFF_DOUBLINGS_MAX);
         let wait: Duration = self.options.backoff * 2_u32.pow(doublings);
         self.failures = self.failures.saturating_add(1);
         self.metrics.forward_retried();
-        tracing::debug!(group = %self.group, %refusal, ?wait, "operations are sent again");
+        tracing::debug!(group = %self.group, %refusal, ?wait, "resending unanswered operations");
         self.drop_link();
         self.wait_until = Some(Instant::now() + wait);
     }
 
     fn drop_link(&mut self) {
         if self.link.take().is_some() {
-            // Whatever the old link still answers belongs to a number that is not listened to.
+            // Change the ID so that late responses from the old link are ignored.
             self.link_number += 1;
         }
         self.hello_sent = false;
@@ -305,19 +308,19 @@ impl Task {
     }
 
     fn lose_session(&mut self) {
-        tracing::info!(group = %self.group, "the group does not know the node's session: opening another");
+        tracing::info!(group = %self.group, "the group does not know the node's session: opening a new one");
         self.queue.session_lost();
         self.session.send_replace(None);
         if self.link.take().is_some() {
             self.link_number += 1;
         }
         self.hello_sent = false;
-        self.count();
+        self.update_pending_operations();
     }
 
-    fn count(&self) {
+    fn update_pending_operations(&self) {
         let waiting = self.queue.len() + self.commands.len();
-        self.unanswered.store(waiting, Ordering::Relaxed);
+        self.pending_operations.store(waiting, Ordering::Relaxed);
     }
 }
 

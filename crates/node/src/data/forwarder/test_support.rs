@@ -1,7 +1,9 @@
 //! Fakes shared by the tests of forwarder and delivery.
 
-use super::handle::{Answer as Told, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation};
-use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, answered, link_lost};
+use super::handle::{
+    Answer as ForwarderAnswer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation,
+};
+use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, link_lost, link_response};
 use crate::cluster::identity::BootCounter;
 use crate::data::batcher::Outcome;
 use crate::observe::metrics::DataMetrics;
@@ -14,10 +16,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// No condition here takes longer on a loaded machine; with paused time it costs nothing.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// A timeout that is long enough on a loaded machine. With paused time it costs nothing.
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a test sees of a link.
+/// The leader's end of a link, controlled by the test.
 pub(crate) struct FakeLink {
     pub(crate) number: u64,
     pub(crate) route: Route,
@@ -27,29 +29,29 @@ pub(crate) struct FakeLink {
 
 impl FakeLink {
     pub(crate) async fn request(&mut self) -> Request {
-        timeout(PATIENCE, self.requests.recv()).await.unwrap().unwrap()
+        timeout(TEST_TIMEOUT, self.requests.recv()).await.unwrap().unwrap()
     }
 
     pub(crate) fn answer(&self, id: u64, outcome: Outcome) {
-        drop(self.events.answers.send(answered(self.number, id, outcome)));
+        drop(self.events.answers.send(link_response(self.number, id, outcome)));
     }
 
-    /// Takes the Hello and opens the session.
+    /// Receives the `OpenNodeSession` request and answers it with the given session.
     pub(crate) async fn open(&mut self, session: u64) {
         let hello = self.request().await;
-        assert!(matches!(hello.envelope.op, Op::Hello { .. }), "{hello:?}");
+        assert!(matches!(hello.envelope.op, Op::OpenNodeSession { .. }), "{hello:?}");
         self.answer(
             hello.id,
             Outcome::Replied(Ok(Answer::SessionOpened { session: SessionId::new(session) })),
         );
     }
 
-    pub(crate) fn break_off(&self) {
+    pub(crate) fn disconnect(&self) {
         drop(self.events.broken.send((self.number, link_lost())));
     }
 }
 
-/// Ways that lead to the test.
+/// Routes that hand each new link to the test.
 pub(crate) struct FakeRoutes {
     pub(crate) route: Mutex<Option<Route>>,
     pub(crate) newest_boot: Mutex<Option<BootId>>,
@@ -79,12 +81,12 @@ impl Routes for FakeRoutes {
 }
 
 /// A forwarder whose leader is the test.
-pub(crate) struct World {
+pub(crate) struct Fixture {
     pub(crate) forwarder: Forwarder,
     pub(crate) routes: Arc<FakeRoutes>,
     links: mpsc::UnboundedReceiver<FakeLink>,
     pub(crate) stop: CancellationToken,
-    pub(crate) node_room: Arc<Semaphore>,
+    pub(crate) node_budget: Arc<Semaphore>,
 }
 
 /// The route to another node.
@@ -93,7 +95,7 @@ pub(crate) fn remote(node: u64) -> Route {
     Route::Remote { leader, address: format!("node-{node}:1") }
 }
 
-impl World {
+impl Fixture {
     pub(crate) fn new(route: Option<Route>) -> Self {
         let (links_tx, links) = mpsc::unbounded_channel();
         let routes = Arc::new(FakeRoutes {
@@ -102,30 +104,30 @@ impl World {
             changed: watch::Sender::new(Leadership::default()),
             links: links_tx,
         });
-        let (stop, node_room) = (CancellationToken::new(), Arc::new(Semaphore::new(1 << 20)));
+        let (stop, node_budget) = (CancellationToken::new(), Arc::new(Semaphore::new(1 << 20)));
         let parts = ForwarderParts {
             group: GroupId::new(1),
             me: NodeId::new(1),
             boots: BootCounter::new(BootId::new(1)),
             routes: routes.clone(),
-            node_room: Arc::clone(&node_room),
+            node_budget: Arc::clone(&node_budget),
             options: ForwarderOptions { ops_max: 16, ..ForwarderOptions::default() },
             metrics: DataMetrics::new(&mut prometheus_client::registry::Registry::default()),
         };
         let forwarder = Forwarder::spawn(parts, stop.clone());
-        Self { forwarder, routes, links, stop, node_room }
+        Self { forwarder, routes, links, stop, node_budget }
     }
 
     pub(crate) async fn link(&mut self) -> FakeLink {
-        timeout(PATIENCE, self.links.recv()).await.unwrap().unwrap()
+        timeout(TEST_TIMEOUT, self.links.recv()).await.unwrap().unwrap()
     }
 
-    pub(crate) fn lead(&self, route: Option<Route>) {
+    pub(crate) fn set_leader(&self, route: Option<Route>) {
         *self.routes.route.lock().unwrap() = route;
         self.routes.changed.send_modify(|l| l.term += 1);
     }
 
-    pub(crate) fn submit(&self) -> oneshot::Receiver<Told> {
+    pub(crate) fn submit(&self) -> oneshot::Receiver<ForwarderAnswer> {
         let operation = Operation { numbering: Numbering::Gateway, op: Op::Tick, fragment: Rope::new() };
         self.forwarder.submit(operation).unwrap()
     }

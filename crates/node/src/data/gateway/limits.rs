@@ -1,35 +1,35 @@
-//! What the gateway accepts.
+//! The limits that the gateway and the services apply to client requests.
 
 use crate::config::Config;
 use quorate_types::Limits;
 use std::time::Duration;
 
-/// Bytes of one publish as encoded: what one entry may hold, so that no publish stalls replication.
+/// Maximum encoded size of one publish. It equals the size limit of an entry, so that no publish stalls replication.
 const PUBLISH_BYTES_MAX: usize = 4 << 20;
-/// Messages that a consumer may hold when it does not say (DESIGN §6.6).
+/// The credit, in messages, of a consumer that does not specify one.
 const CREDIT_DEFAULT: u32 = 1_000;
 
-/// Bounds of the services.
+/// Limits and defaults for client requests.
 #[derive(Clone, Debug)]
 pub(crate) struct GatewayLimits {
-    /// How long an operation of a client may wait for its answer.
+    /// How long a client's operation may wait for its answer.
     pub(crate) operation_timeout: Duration,
-    /// Bytes of publishes that one connection may have unanswered.
+    /// Maximum bytes of unanswered publishes per connection.
     pub(crate) connection_bytes_max: usize,
-    /// Bytes of operations that this node may have unanswered.
+    /// Maximum bytes of unanswered operations on this node.
     pub(crate) node_bytes_max: usize,
-    /// Bytes of one publish.
+    /// Maximum encoded bytes of one publish.
     pub(crate) publish_bytes_max: usize,
-    /// Credit of a consumer that does not say.
+    /// The credit of a consumer that does not specify one.
     pub(crate) credit_default: u32,
-    /// What the machine accepts: refused here already where it can be seen.
+    /// The state machine's limits. Where possible, the services check them before an operation is proposed.
     pub(crate) machine: Limits,
-    /// A publish creates its topic.
+    /// Whether a publish creates its topic if the topic does not exist.
     pub(crate) auto_create_topics: bool,
 }
 
 impl GatewayLimits {
-    /// As configured.
+    /// Takes the limits from the node's configuration.
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             operation_timeout: config.operation_timeout,

@@ -1,14 +1,16 @@
-//! The gateway of a node: from the services to the groups that run here.
+//! The gateway connects the services to the Raft groups: it resolves names to shards, submits operations, and serves
+//! up-to-date reads.
 
-mod current;
-mod elsewhere;
+mod calls;
 mod handle;
 mod limits;
+mod local_group;
 mod names;
-mod running;
+mod read_index;
+mod remote;
 mod sessions;
 
 pub(crate) use handle::{Gateway, GatewayParts};
 pub(crate) use limits::GatewayLimits;
-pub(crate) use names::{NamespaceShards, ShardAt};
-pub(crate) use running::Running;
+pub(crate) use local_group::LocalGroup;
+pub(crate) use names::{NamespaceShards, ShardLocation};

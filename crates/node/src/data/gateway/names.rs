@@ -1,21 +1,24 @@
-//! From namespaces, and what is named in them, to groups.
+//! Resolves namespaces and topics to shards, and shards to their Raft groups.
+//!
+//! A topic either lives on one shard, its *home*, which is derived from its name, or is *spread* over all shards of its
+//! namespace.
 
 use super::Gateway;
 use quorate_consensus::Group;
-use quorate_machine::NamespaceView;
+use quorate_machine::{NamespaceView, OpError};
 use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards, TopicName};
 use quorate_wire as wire;
 
 /// One shard of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ShardAt {
-    /// Its replicated log.
+pub(crate) struct ShardLocation {
+    /// The shard's Raft group.
     pub(crate) group: GroupId,
-    /// Which one it is.
+    /// The shard's number, and the number of shards in the namespace.
     pub(crate) place: ShardPlace,
 }
 
-/// A namespace and where its shards are.
+/// A namespace and the Raft groups of its shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NamespaceShards {
     name: NamespaceName,
@@ -24,198 +27,198 @@ pub(crate) struct NamespaceShards {
 }
 
 impl NamespaceShards {
-    pub(crate) fn of(view: NamespaceView) -> Result<Self, Refusal> {
+    pub(crate) fn from_view(view: NamespaceView) -> Result<Self, Refusal> {
         let NamespaceView { name, groups, .. } = view;
         let shards = u32::try_from(groups.len()).ok().and_then(|count| Shards::new(count).ok());
         let shards = shards.ok_or_else(|| {
-            let text = format!("namespace {name} has no shards that this version knows: try another node");
+            let text = format!(
+                "namespace {name} has a shard count that this version does not support: try another node"
+            );
             Refusal::new(Reason::NotReady, text)
         })?;
         Ok(Self { name, groups, shards })
     }
 
-    /// How many there are.
+    /// Returns the number of shards.
     pub(crate) fn shards(&self) -> Shards {
         self.shards
     }
 
-    /// All of them, in order.
-    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = ShardAt> {
+    /// Returns all shards, ordered by number.
+    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = ShardLocation> {
         let shards = self.shards;
-        let at = move |(shard, group): (u32, &GroupId)| ShardAt {
+        let at = move |(shard, group): (u32, &GroupId)| ShardLocation {
             group: *group,
             place: ShardPlace { shard, shards },
         };
         shards.numbers().zip(&self.groups).map(at)
     }
 
-    /// All of them, the home of a topic first.
-    pub(crate) fn home_first(&self, topic: &TopicName) -> Vec<ShardAt> {
-        let mut all: Vec<ShardAt> = self.all().collect();
-        let home = self.shards.home_of(topic.as_str());
+    /// Returns all shards, with the topic's home shard first.
+    pub(crate) fn home_first(&self, topic: &TopicName) -> Vec<ShardLocation> {
+        let mut all: Vec<ShardLocation> = self.all().collect();
+        let home = self.shards.home_shard(topic.as_str());
         all.sort_by_key(|at| at.place.shard != home);
         all
     }
 
-    /// The one of that number.
+    /// Returns the shard with the given number.
     ///
     /// # Errors
-    /// `WRONG_SHARD` when there is none.
-    pub(crate) fn at(&self, shard: u32) -> Result<ShardAt, Refusal> {
+    /// `WRONG_SHARD` if no shard has that number.
+    pub(crate) fn by_number(&self, shard: u32) -> Result<ShardLocation, Refusal> {
         self.all().find(|at| at.place.shard == shard).ok_or_else(|| {
-            let text = format!("there is no shard {shard} of {}", self.described());
+            let text = format!("there is no shard {shard}: {}", self.describe());
             Refusal::new(Reason::WrongShard, text)
         })
     }
 
-    /// The one that is named, or the only one.
+    /// Returns the given shard. If none is given, returns the namespace's only shard.
     ///
     /// # Errors
-    /// `WRONG_SHARD` when there are several and none is named, or none of that number.
-    pub(crate) fn one(&self, shard: Option<u32>) -> Result<ShardAt, Refusal> {
+    /// `WRONG_SHARD` if the shard does not exist, or if none is given and the namespace has several.
+    pub(crate) fn given_or_only(&self, shard: Option<u32>) -> Result<ShardLocation, Refusal> {
         match shard {
-            Some(shard) => self.at(shard),
-            None if self.shards.are_several() => {
-                let text = format!("a shard must be named of {}", self.described());
+            Some(shard) => self.by_number(shard),
+            None if self.shards.is_sharded() => {
+                let text = format!("a shard must be specified: {}", self.describe());
                 Err(Refusal::new(Reason::WrongShard, text))
             }
-            None => self.at(0),
+            None => self.by_number(0),
         }
     }
 
-    /// The one of that group.
-    pub(crate) fn of_group(&self, group: GroupId) -> Option<ShardAt> {
+    /// Returns the shard that is stored in `group`.
+    pub(crate) fn by_group(&self, group: GroupId) -> Option<ShardLocation> {
         self.all().find(|at| at.group == group)
     }
 
-    fn described(&self) -> String {
+    fn describe(&self) -> String {
         let (name, count) = (&self.name, self.shards.count());
-        format!("namespace {name}, which has {count}, 0 to {}", count - 1)
+        format!("namespace {name} has {count} shard(s), numbered 0 to {}", count - 1)
     }
 }
 
 impl Gateway {
-    /// The shards of a namespace. Before an unknown name is refused, the view is made current.
+    /// Returns the shards of a namespace. Before it refuses an unknown name, it brings the local replica of group 0 up
+    /// to date.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`, `NAMESPACE_NOT_FOUND`, or a retryable refusal when the cluster is still forming or the view cannot be made
-    /// current.
+    /// `INVALID_ARGUMENT`, `NAMESPACE_NOT_FOUND`, or a retryable refusal if the cluster is still forming or the replica
+    /// cannot be brought up to date.
     pub(crate) async fn shards(&self, namespace: &str) -> Result<NamespaceShards, Refusal> {
         let name = wire::namespace(namespace)?;
-        match look(&self.running(GroupId::SYSTEM)?.group, &name) {
-            Some((known, false)) => NamespaceShards::of(known),
-            // Boxed, here and below: nested as deep as this is, the compiler gives up on the future's size.
+        match find_namespace(&self.local_group(GroupId::SYSTEM)?.group, &name) {
+            Some((known, false)) => NamespaceShards::from_view(known),
+            // Boxed, here and below, because the compiler cannot compute the size of such deeply nested futures.
             _ => Box::pin(self.current_shards(namespace)).await,
         }
     }
 
-    /// [`Self::shards`] in a view that is made current first.
+    /// Like [`Self::shards`], but always brings the local replica up to date first.
     ///
     /// # Errors
     /// As `shards`.
     pub(crate) async fn current_shards(&self, namespace: &str) -> Result<NamespaceShards, Refusal> {
-        NamespaceShards::of(self.namespace(namespace).await?)
+        NamespaceShards::from_view(self.namespace(namespace).await?)
     }
 
-    /// The shard of a namespace that is named, or its only one.
+    /// Returns the given shard of a namespace. If none is given, returns the namespace's only shard.
     ///
     /// # Errors
-    /// As [`Self::shards`]; `WRONG_SHARD` when there are several and none is named.
-    pub(crate) async fn shard(&self, namespace: &str, shard: Option<u32>) -> Result<ShardAt, Refusal> {
-        self.shards(namespace).await?.one(shard)
+    /// As [`Self::shards`]; `WRONG_SHARD` if the namespace has several shards and none is given.
+    pub(crate) async fn shard(&self, namespace: &str, shard: Option<u32>) -> Result<ShardLocation, Refusal> {
+        self.shards(namespace).await?.given_or_only(shard)
     }
 
-    /// The shard that is named, or the only one on which a topic lies. One that is not there yet would lie on its home.
+    /// Returns the given shard. If none is given, returns the topic's home shard, even if the topic does not exist yet.
     ///
     /// # Errors
-    /// As [`Self::shard`]; `WRONG_SHARD` when the topic is spread and no shard is named.
+    /// As [`Self::shard`]; `WRONG_SHARD` if the topic is spread and no shard is given.
     pub(crate) async fn shard_of_topic(
         &self,
         namespace: &str,
         shard: Option<u32>,
         topic: &TopicName,
-    ) -> Result<ShardAt, Refusal> {
+    ) -> Result<ShardLocation, Refusal> {
         let all = self.shards(namespace).await?;
         self.shard_of_topic_in(&all, shard, topic).await
     }
 
-    /// The same, of a namespace that is known.
+    /// Like [`Self::shard_of_topic`], for a namespace that is already resolved.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Self::shard_of_topic`].
     pub(crate) async fn shard_of_topic_in(
         &self,
         all: &NamespaceShards,
         shard: Option<u32>,
         topic: &TopicName,
-    ) -> Result<ShardAt, Refusal> {
-        if shard.is_some() || !all.shards().are_several() {
-            return all.one(shard);
+    ) -> Result<ShardLocation, Refusal> {
+        if shard.is_some() || !all.shards().is_sharded() {
+            return all.given_or_only(shard);
         }
         if Box::pin(self.is_spread(all, topic)).await? {
-            let text =
-                format!("topic {topic} is spread over all shards: one must be named of {}", all.described());
+            let text = format!(
+                "topic {topic} is spread over all shards, so a shard must be specified: {}",
+                all.describe()
+            );
             return Err(Refusal::new(Reason::WrongShard, text));
         }
-        all.at(all.shards().home_of(topic.as_str()))
+        all.by_number(all.shards().home_shard(topic.as_str()))
     }
 
-    /// Whether a topic of a namespace with several shards is spread over all of them. Before it is said that there is none the view
-    /// is made current.
+    /// Returns whether a topic is spread over all shards of its namespace. If the local replica does not know the
+    /// topic, it is brought up to date first.
     ///
     /// # Errors
-    /// A retryable refusal when the view cannot be made current.
+    /// A retryable refusal if the replica cannot be brought up to date.
     pub(crate) async fn is_spread(&self, all: &NamespaceShards, topic: &TopicName) -> Result<bool, Refusal> {
-        let home = all.at(all.shards().home_of(topic.as_str()))?.group;
+        let home = all.by_number(all.shards().home_shard(topic.as_str()))?.group;
         let spread = |group: &Group| group.read(|m| m.shard().and_then(|shard| shard.is_spread(topic)));
-        if let Some(spread) = spread(&self.running(home)?.group) {
+        if let Some(spread) = spread(&self.local_group(home)?.group) {
             return Ok(spread);
         }
-        let current = Box::pin(self.current(home, self.deadline())).await?;
+        let current = Box::pin(self.current_replica(home, self.deadline())).await?;
         Ok(spread(&current).unwrap_or(false))
     }
 
-    /// A namespace as group 0 has it after everything that was confirmed before the call.
+    /// Reads a namespace from group 0. The result reflects every operation that was confirmed before the call.
     ///
     /// # Errors
-    /// As [`Self::shards`]; `NAMESPACE_RESTORING` while it is restored.
+    /// As [`Self::shards`]; `NAMESPACE_RESTORING` while the namespace is being restored.
     pub(crate) async fn namespace(&self, namespace: &str) -> Result<NamespaceView, Refusal> {
-        match self.namespace_or_restored(namespace).await? {
+        match self.namespace_including_restoring(namespace).await? {
             (view, false) => Ok(view),
-            (view, true) => {
-                let text =
-                    format!("namespace {} is being restored: it is open when all of it is there", view.name);
-                Err(Refusal::new(Reason::NamespaceRestoring, text))
-            }
+            (_, true) => Err(OpError::NamespaceRestoring.into()),
         }
     }
 
-    /// The same, also one that is being restored, and whether it is.
+    /// Like [`Self::namespace`], but also returns a namespace that is being restored. The flag is true in that case.
     ///
     /// # Errors
     /// As [`Self::namespace`].
-    pub(crate) async fn namespace_or_restored(
+    pub(crate) async fn namespace_including_restoring(
         &self,
         namespace: &str,
     ) -> Result<(NamespaceView, bool), Refusal> {
         let name = wire::namespace(namespace)?;
-        let current = self.current(GroupId::SYSTEM, self.deadline()).await?;
-        look(&current, &name).ok_or_else(|| missing(&current, &name))
+        let current = self.current_replica(GroupId::SYSTEM, self.deadline()).await?;
+        find_namespace(&current, &name).ok_or_else(|| namespace_not_found(&current, &name))
     }
 }
 
-/// Why there is no such namespace. Even `default` comes with the first entry of a cluster only.
-fn missing(system: &Group, name: &NamespaceName) -> Refusal {
+/// Returns the refusal for an unknown namespace. Even `default` does not exist until the cluster has formed.
+fn namespace_not_found(system: &Group, name: &NamespaceName) -> Refusal {
     let formed = system.read(|machine| machine.system().is_some_and(|system| !system.nodes().is_empty()));
     if !formed {
         return Refusal::new(Reason::NotReady, "the cluster is forming");
     }
-    let text = format!("there is no namespace {name}: create it first");
-    Refusal::new(Reason::NamespaceNotFound, text)
+    OpError::NamespaceNotFound(name.clone()).into()
 }
 
-/// A namespace, and whether it is being restored.
-fn look(system: &Group, name: &NamespaceName) -> Option<(NamespaceView, bool)> {
+/// Looks up a namespace in the local replica. The flag is true if the namespace is being restored.
+fn find_namespace(system: &Group, name: &NamespaceName) -> Option<(NamespaceView, bool)> {
     system.read(|machine| {
         let system = machine.system()?;
         let view = system.namespace(name)?;
@@ -230,7 +233,7 @@ mod tests {
     use quorate_types::NamespaceId;
 
     fn namespace(groups: &[u64]) -> Result<NamespaceShards, Refusal> {
-        NamespaceShards::of(NamespaceView {
+        NamespaceShards::from_view(NamespaceView {
             id: NamespaceId::new(1),
             name: wire::namespace("shop").unwrap(),
             groups: groups.iter().copied().map(GroupId::new).collect(),
@@ -239,14 +242,15 @@ mod tests {
     }
 
     #[test]
-    fn the_only_shard_need_not_be_named_and_one_of_several_must() {
-        let (one, several) = (namespace(&[7]).unwrap(), namespace(&[7, 9, 8]).unwrap());
-        let group = |found: Result<ShardAt, Refusal>| found.map(|at| at.group.get()).map_err(|r| r.reason);
-        assert_eq!([None, Some(0)].map(|shard| group(one.one(shard))), [Ok(7), Ok(7)]);
-        assert_eq!(group(one.one(Some(1))), Err(Reason::WrongShard));
-        assert_eq!([Some(1), Some(2)].map(|shard| group(several.one(shard))), [Ok(9), Ok(8)]);
-        assert_eq!([None, Some(3)].map(|s| group(several.one(s))), [Err(Reason::WrongShard); 2]);
-        assert_eq!(several.of_group(GroupId::new(9)).map(|at| at.place.shard), Some(1));
+    fn shard_must_be_specified_only_if_there_are_several() {
+        let (given_or_only, several) = (namespace(&[7]).unwrap(), namespace(&[7, 9, 8]).unwrap());
+        let group =
+            |found: Result<ShardLocation, Refusal>| found.map(|at| at.group.get()).map_err(|r| r.reason);
+        assert_eq!([None, Some(0)].map(|shard| group(given_or_only.given_or_only(shard))), [Ok(7), Ok(7)]);
+        assert_eq!(group(given_or_only.given_or_only(Some(1))), Err(Reason::WrongShard));
+        assert_eq!([Some(1), Some(2)].map(|shard| group(several.given_or_only(shard))), [Ok(9), Ok(8)]);
+        assert_eq!([None, Some(3)].map(|s| group(several.given_or_only(s))), [Err(Reason::WrongShard); 2]);
+        assert_eq!(several.by_group(GroupId::new(9)).map(|at| at.place.shard), Some(1));
         assert_eq!(namespace(&[]).map_err(|r| r.reason), Err(Reason::NotReady));
     }
 

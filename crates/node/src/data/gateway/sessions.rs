@@ -1,49 +1,52 @@
-//! Sessions with groups: this node's own, and those that clients have opened.
+//! The gateway's own session with each group, and the check that a client uses only client sessions.
 
-use super::running::not_a_clients;
-use super::{Gateway, Running};
+use super::local_group::not_a_client_session;
+use super::{Gateway, LocalGroup};
 use quorate_types::{GroupId, Refusal, SessionId};
 use tokio::time::Instant;
 
 impl Gateway {
-    /// The gateway's session with a group, once it is open.
+    /// Returns the gateway's session with a group, or `None` while no session is open.
     pub(crate) fn session(&self, group: GroupId) -> Option<SessionId> {
-        let running = self.running(group).ok()?;
+        let running = self.local_group(group).ok()?;
         let session = running.forwarder.session();
         *session.borrow()
     }
 
-    /// The leader of the group does not know this session of ours: another one is opened, unless that happened already.
+    /// Reports that the group's leader does not know the session `unknown`. Opens a new session, unless that has
+    /// happened already.
     pub(crate) fn renew_session(&self, group: GroupId, unknown: SessionId) {
-        if let Ok(running) = self.running(group) {
+        if let Ok(running) = self.local_group(group) {
             running.forwarder.renew(unknown);
         }
     }
 
-    /// A client has got a session through this node.
-    pub(crate) fn opened_session(&self, group: GroupId, session: SessionId) {
-        // Where the group is not here, the node that has it looks at the session.
-        if let Ok(running) = self.running(group) {
-            running.opened(session);
+    /// Records that a client opened a session through this node.
+    pub(crate) fn record_client_session(&self, group: GroupId, session: SessionId) {
+        // If the group has no local replica, the node that has one checks the session.
+        if let Ok(running) = self.local_group(group) {
+            running.record_client_session(session);
         }
     }
 
-    /// The numbers of a node's session are its gateway's. A client that took one would get the answer to its own operation
-    /// for the gateway's, which would never be done. So what nobody here has heard of is not passed on before this replica is
-    /// current: a node may be the next to get it.
+    /// Checks that a session belongs to a client.
+    ///
+    /// Only a gateway may use the sequence numbers of its node's session. If a client used one, the gateway's operation
+    /// with that number would get the client's result and never be applied. An unknown session ID might be assigned to
+    /// a node next, so it is checked again after the local replica is up to date.
     ///
     /// # Errors
-    /// `SESSION_NOT_FOUND` when no client has opened it; `NO_QUORUM` when the deadline passes.
+    /// `SESSION_NOT_FOUND` if no client has opened the session; `NO_QUORUM` if the deadline passes.
     pub(crate) async fn check_client_session(
         &self,
-        running: &Running,
+        running: &LocalGroup,
         session: SessionId,
         deadline: Instant,
     ) -> Result<(), Refusal> {
         if running.knows_client_session(session)? {
             return Ok(());
         }
-        self.current(running.group.id(), deadline).await?;
-        if running.knows_client_session(session)? { Ok(()) } else { Err(not_a_clients(session)) }
+        self.current_replica(running.group.id(), deadline).await?;
+        if running.knows_client_session(session)? { Ok(()) } else { Err(not_a_client_session(session)) }
     }
 }

@@ -1,18 +1,18 @@
-//! What nodes are short of: room on their disks, memory, and time, where a disk takes long to make anything durable.
+//! Resource shortages of nodes: low disk space, high memory use, and a disk that is slow to sync.
 //!
-//! Each node measures its own in the background, so that nobody waits for it, and says so to the others. Publishes are refused
-//! through every node when a group's leader is short of something, or so many others that no majority is left that is not
-//! (DESIGN §6.13): the leader knows, and says so in its answers to heartbeats. A node that is short of something refuses what comes
-//! through it, too. Consuming and settling go on, for they are what makes room.
+//! Each node measures its own resources in the background and reports them in its heartbeats. If a group's leader is
+//! short of disk or memory, or no majority of voters has enough, the leader says so in its heartbeat responses, and
+//! every node refuses publishes to that group. A node that is short of disk or memory also refuses all publishes that
+//! arrive through it. Consuming and settling continue, because they free space.
 
-mod heard;
+mod reported;
 mod watermark;
 
 use crate::config::Config;
-use heard::Heard;
 use quorate_consensus::{Group, Registry};
 use quorate_storage::{Storage, StorageStats};
-use quorate_types::{GroupId, Memory, MemoryUse, NodeId, Reason, Refusal, probe};
+use quorate_types::{GroupId, Memory, MemoryUse, NodeId, Reason, Refusal, simulation};
+use reported::ReportedShortages;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,23 +21,23 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use watermark::Watermark;
 
-/// A full disk is foreseen by more than what is written in this time.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A disk is slow when the log's writes take so long on average, or one of them does. Publishers notice a tenth of that; disks that are
-/// only busy stay well below.
+/// How often disk and memory are measured. The free space limit is larger than what can be written in this time.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// A disk is slow if the log's syncs take this long on average, or the current sync has taken this long. Publishers
+/// notice a tenth of this, but disks that are merely busy stay well below it.
 const SLOW_SYNC: Duration = Duration::from_millis(500);
-/// A disk that was slow counts as slow for so long: else leadership would come and go with every hiccup.
+/// A slow disk counts as slow for this long. Otherwise leadership would move back and forth with every short stall.
 const SLOW_FOR: Duration = Duration::from_secs(30);
-/// What was freed goes back to the system so often: what the allocator keeps counts as used. It takes some milliseconds, in which
-/// whoever allocates may wait.
-const LOOKS_BEFORE_GIVING_BACK: u32 = 30;
+/// Freed memory is returned to the OS once per this many measurements, because memory that the allocator keeps counts
+/// as used. Returning it takes a few milliseconds, during which allocations may block.
+const MEASUREMENTS_PER_TRIM: u32 = 30;
 
-/// What somebody is short of.
+/// The resources that a node or a group is short of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shortage {
     pub(crate) disk: bool,
     pub(crate) memory: bool,
-    /// The disk is slow. Nothing is refused for that, but another node leads better.
+    /// The disk is slow. This causes no refusals, but another node would be a better leader.
     pub(crate) slow: bool,
 }
 
@@ -47,22 +47,22 @@ impl Shortage {
     }
 }
 
-/// From when on a node is short of something.
+/// The thresholds at which a node has a shortage.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Watermarks {
-    /// Of less free disk.
+    /// The disk is low if it has fewer free bytes than this.
     pub(crate) disk_free_bytes_min: u64,
-    /// Of more used memory; 0: four fifths of what there is.
+    /// Memory is high if the process uses more bytes than this. 0 means 80% of the available memory.
     pub(crate) memory_bytes_max: u64,
 }
 
 impl Watermarks {
-    /// As configured.
-    pub(crate) fn of(config: &Config) -> Self {
+    /// Takes the thresholds from the node's configuration.
+    pub(crate) fn from_config(config: &Config) -> Self {
         Self { disk_free_bytes_min: config.disk_free_bytes_min, memory_bytes_max: config.memory_bytes_max }
     }
 
-    /// More than so much is too much; `None` when nothing is known of the memory.
+    /// Returns the effective memory threshold, or `None` if none is configured and the available memory is unknown.
     fn memory_max(self, memory: MemoryUse) -> Option<u64> {
         match (self.memory_bytes_max, memory.limit_bytes) {
             (0, 0) => None,
@@ -72,17 +72,17 @@ impl Watermarks {
     }
 }
 
-/// What this node knows of shortages. Clone handle.
+/// This node's view of its own shortages and those of other nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Pressure {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    marks: Watermarks,
+    watermarks: Watermarks,
     memory: Arc<dyn Memory>,
     free_bytes: AtomicU64,
-    /// Whether anything is known that may hinder a publish: looked at by every one.
+    /// Whether any shortage might block a publish. Lets every publish skip the lock in the common case.
     any: AtomicBool,
     state: Mutex<State>,
 }
@@ -92,20 +92,20 @@ struct State {
     disk: Watermark,
     ram: Watermark,
     used: MemoryUse,
-    /// The log's writes and their time, as of the last look.
+    /// The number of log syncs and their total time in microseconds, at the last measurement.
     syncs: (u64, u64),
     slow_until: Option<Instant>,
-    heard: Heard,
+    reported: ReportedShortages,
 }
 
 impl State {
     fn own(&self) -> Shortage {
         let slow = self.slow_until.is_some_and(|until| Instant::now() < until);
-        Shortage { disk: self.disk.is_beyond(), memory: self.ram.is_beyond(), slow }
+        Shortage { disk: self.disk.is_tripped(), memory: self.ram.is_tripped(), slow }
     }
 
-    /// Notes how long the log's writes took since the last look.
-    fn note_syncs(&mut self, stats: &StorageStats) {
+    /// Marks the disk as slow if the log's syncs since the last measurement took too long.
+    fn record_syncs(&mut self, stats: &StorageStats) {
         let (syncs, us) = std::mem::replace(&mut self.syncs, (stats.syncs, stats.sync_us));
         let mean = stats.sync_us.saturating_sub(us).checked_div(stats.syncs.saturating_sub(syncs));
         if Duration::from_micros(mean.unwrap_or(0).max(stats.syncing_us)) >= SLOW_SYNC {
@@ -121,10 +121,10 @@ impl fmt::Debug for Pressure {
 }
 
 impl Pressure {
-    /// Nothing is measured yet.
-    pub(crate) fn new(marks: Watermarks, memory: Arc<dyn Memory>) -> Self {
+    /// Creates a state without measurements.
+    pub(crate) fn new(watermarks: Watermarks, memory: Arc<dyn Memory>) -> Self {
         let inner = Inner {
-            marks,
+            watermarks,
             memory,
             free_bytes: AtomicU64::new(0),
             any: AtomicBool::new(false),
@@ -133,78 +133,78 @@ impl Pressure {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Free bytes on the data disk, as of the last look.
+    /// Returns the free bytes on the data disk at the last measurement.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.inner.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// This process's memory, as of the last look.
+    /// Returns this process's memory use at the last measurement.
     pub(crate) fn memory(&self) -> MemoryUse {
         self.lock().used
     }
 
-    /// What this node is short of.
+    /// Returns this node's shortages.
     pub(crate) fn own(&self) -> Shortage {
         self.lock().own()
     }
 
-    /// A node says what it is short of.
-    pub(crate) fn hear(&self, node: NodeId, shortage: Shortage) {
-        self.change(|state| state.heard.hear(node, shortage));
+    /// Records the shortages that a node reported.
+    pub(crate) fn record_node(&self, node: NodeId, shortage: Shortage) {
+        self.change(|state| state.reported.record_node(node, shortage));
     }
 
-    /// The leader of a group says for want of what it takes no publishes.
-    pub(crate) fn hear_leader(&self, group: GroupId, shortage: Shortage) {
-        self.change(|state| state.heard.hear_leader(group, shortage));
+    /// Records the shortages because of which a group's leader refuses publishes.
+    pub(crate) fn record_leader(&self, group: GroupId, shortage: Shortage) {
+        self.change(|state| state.reported.record_leader(group, shortage));
     }
 
-    /// What a node said last that it is short of.
-    pub(crate) fn of(&self, node: NodeId) -> Shortage {
-        self.lock().heard.of(node)
+    /// Returns the shortages that a node last reported.
+    pub(crate) fn of_node(&self, node: NodeId) -> Shortage {
+        self.lock().reported.of_node(node)
     }
 
-    /// Whether a node said that it is short of something.
+    /// Returns whether a node last reported any shortage.
     pub(crate) fn is_short(&self, node: NodeId) -> bool {
-        self.of(node).is_any()
+        self.of_node(node).is_any()
     }
 
     /// Measures this node's disk and memory regularly, until the node stops.
     pub(crate) async fn run(self, me: NodeId, storage: Storage, registry: Registry, stop: CancellationToken) {
-        let mut looks = 0;
+        let mut measurements = 0;
         while !stop.is_cancelled() {
             self.measure(me, &storage, &registry).await;
-            looks = (looks + 1) % LOOKS_BEFORE_GIVING_BACK;
-            if looks == 0 {
-                self.inner.memory.give_back();
+            measurements = (measurements + 1) % MEASUREMENTS_PER_TRIM;
+            if measurements == 0 {
+                self.inner.memory.release_unused();
             }
-            sleep_until(registry.pulse().next(LOOK_EVERY)).await;
+            sleep_until(registry.tick_schedule().next(MEASURE_INTERVAL)).await;
         }
     }
 
     /// Measures this node's disk and memory, and updates the shortages of the groups that this node leads.
     pub(crate) async fn measure(&self, me: NodeId, storage: &Storage, registry: &Registry) {
-        // A disk that does not answer says nothing of its room, and all the more of its speed.
-        let free = timeout(LOOK_EVERY, storage.free_bytes()).await.ok().and_then(Result::ok);
-        self.lock().note_syncs(&storage.stats());
-        self.measured(me, free, self.inner.memory.read());
+        // On a timeout the free space is unknown. The sync statistics show that the disk is slow.
+        let free = timeout(MEASURE_INTERVAL, storage.free_bytes()).await.ok().and_then(Result::ok);
+        self.lock().record_syncs(&storage.stats());
+        self.record_measurement(me, free, self.inner.memory.read());
         for group in registry.groups() {
             if group.leadership().borrow().me {
-                self.hear_leader(group.id(), self.blocks_publishes(me, &group));
+                self.record_leader(group.id(), self.blocks_publishes(me, &group));
             }
         }
     }
 
     /// The shortages because of which this node, as the leader of the group, must refuse publishes.
     pub(crate) fn blocks_publishes(&self, me: NodeId, group: &Group) -> Shortage {
-        self.hinders(me, group.members().voters.iter().map(|v| v.node))
+        self.blocking_shortage(me, group.members().voters.iter().map(|v| v.node))
     }
 
     /// The shortages because of which the leader `me` of these voters must refuse publishes.
-    fn hinders(&self, me: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Shortage {
-        self.lock().heard.hinders(me, voters)
+    fn blocking_shortage(&self, me: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Shortage {
+        self.lock().reported.blocking_shortage(me, voters)
     }
 
-    /// Whether publishes to a group may come through this node.
+    /// Checks that this node may accept publishes to a group.
     ///
     /// # Errors
     /// `DISK_LOW` or `MEMORY_HIGH`.
@@ -214,50 +214,50 @@ impl Pressure {
         }
         let (own, leader) = {
             let state = self.lock();
-            (state.own(), state.heard.of_leader(group))
+            (state.own(), state.reported.of_leader(group))
         };
-        let whose = |own: bool| if own { "this node" } else { "nodes that a majority needs" };
+        let affected = |own: bool| if own { "this node" } else { "nodes that a majority needs" };
         if own.disk || leader.disk {
-            probe::sometimes("publish refused for a full disk");
+            simulation::reached("publish refused for a full disk");
             let text = format!(
-                "too little free disk for new messages on {}: consume or purge what is stored, or give the nodes more",
-                whose(own.disk)
+                "too little free disk for new messages on {}: consume or purge stored messages, or add disk space",
+                affected(own.disk)
             );
             return Err(Refusal::new(Reason::DiskLow, text));
         }
         if own.memory || leader.memory {
             let text = format!(
-                "too much memory is used for new messages on {}: slow down, or give the nodes more",
-                whose(own.memory)
+                "too much memory is used for new messages on {}: publish more slowly, or add memory",
+                affected(own.memory)
             );
             return Err(Refusal::new(Reason::MemoryHigh, text));
         }
         Ok(())
     }
 
-    /// Notes how much there is of everything, of which `me` is short or not.
-    fn measured(&self, me: NodeId, free_bytes: Option<u64>, used: MemoryUse) {
-        let marks = self.inner.marks;
+    /// Records a measurement of this node, `me`, and updates its shortages.
+    fn record_measurement(&self, me: NodeId, free_bytes: Option<u64>, used: MemoryUse) {
+        let watermarks = self.inner.watermarks;
         if let Some(free) = free_bytes {
             self.inner.free_bytes.store(free, Ordering::Relaxed);
         }
         self.change(|state| {
-            let before = state.heard.of(me);
+            let before = state.reported.of_node(me);
             if let Some(free) = free_bytes {
-                state.disk.at_least(free, marks.disk_free_bytes_min);
+                state.disk.at_least(free, watermarks.disk_free_bytes_min);
             }
             state.used = used;
-            if let Some(max) = marks.memory_max(used) {
+            if let Some(max) = watermarks.memory_max(used) {
                 state.ram.at_most(used.used_bytes, max);
             }
             let own = state.own();
-            state.heard.hear(me, own);
+            state.reported.record_node(me, own);
             if own != before {
                 tracing::warn!(
                     disk_low = own.disk,
                     memory_high = own.memory,
                     disk_slow = own.slow,
-                    "what this node is short of has changed"
+                    "this node's resource shortages changed"
                 );
             }
         });
@@ -266,7 +266,7 @@ impl Pressure {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
-        self.inner.any.store(state.own().is_any() || state.heard.leaders_any(), Ordering::Relaxed);
+        self.inner.any.store(state.own().is_any() || state.reported.any_leader_blocked(), Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -1,4 +1,4 @@
-//! Who is refused for want of what.
+//! Tests of which shortages cause publishes to be refused.
 
 use super::*;
 
@@ -28,48 +28,48 @@ fn reason(pressure: &Pressure, group: u64) -> Option<Reason> {
 }
 
 #[test]
-fn a_leader_takes_no_publishes_when_its_own_disk_is_low_or_no_majority_has_room() {
+fn leader_blocks_publishes_if_it_or_the_majority_is_short() {
     for (shortage, other) in [(DISK, MEMORY), (MEMORY, DISK)] {
         let pressure = pressure(0, 0);
-        let hinders = |me: u64, count: u64| pressure.hinders(node(me), (1..=count).map(node));
-        assert_eq!(hinders(1, 3), NOTHING);
-        pressure.hear(node(2), shortage);
-        assert_eq!(hinders(2, 3), shortage, "its own");
-        assert_eq!(hinders(1, 3), NOTHING, "two others have enough");
-        assert_eq!(hinders(1, 2), shortage, "no majority without it");
-        pressure.hear(node(3), other);
-        assert_eq!(hinders(1, 3), NOTHING, "of each there is a majority that has enough");
-        pressure.hear(node(3), shortage);
-        assert_eq!((hinders(1, 3), hinders(1, 5)), (shortage, NOTHING));
-        pressure.hear(node(3), NOTHING);
-        assert_eq!(hinders(1, 3), NOTHING);
+        let blocking = |me: u64, count: u64| pressure.blocking_shortage(node(me), (1..=count).map(node));
+        assert_eq!(blocking(1, 3), NOTHING);
+        pressure.record_node(node(2), shortage);
+        assert_eq!(blocking(2, 3), shortage, "the leader itself is short");
+        assert_eq!(blocking(1, 3), NOTHING, "two others have enough");
+        assert_eq!(blocking(1, 2), shortage, "every majority includes the short node");
+        pressure.record_node(node(3), other);
+        assert_eq!(blocking(1, 3), NOTHING, "for each resource, a majority has enough");
+        pressure.record_node(node(3), shortage);
+        assert_eq!((blocking(1, 3), blocking(1, 5)), (shortage, NOTHING));
+        pressure.record_node(node(3), NOTHING);
+        assert_eq!(blocking(1, 3), NOTHING);
     }
 }
 
 #[test]
-fn what_the_leader_said_last_counts() {
+fn latest_leader_report_applies() {
     let pressure = pressure(0, 0);
     assert_eq!(reason(&pressure, 1), None);
-    pressure.hear_leader(GroupId::new(1), DISK);
+    pressure.record_leader(GroupId::new(1), DISK);
     assert_eq!((reason(&pressure, 1), reason(&pressure, 2)), (Some(Reason::DiskLow), None));
-    pressure.hear_leader(GroupId::new(1), MEMORY);
+    pressure.record_leader(GroupId::new(1), MEMORY);
     assert_eq!(reason(&pressure, 1), Some(Reason::MemoryHigh));
-    pressure.hear_leader(GroupId::new(1), NOTHING);
+    pressure.record_leader(GroupId::new(1), NOTHING);
     assert_eq!(reason(&pressure, 1), None);
 }
 
 #[test]
-fn a_node_that_is_short_of_something_refuses_what_comes_through_it_until_it_has_well_enough() {
+fn node_refuses_publishes_until_shortage_clears_with_margin() {
     let pressure = pressure(1_600, 0);
     let measure = |free: u64, used: u64| {
-        pressure.measured(node(1), Some(free), MemoryUse { used_bytes: used, limit_bytes: 2_000 });
+        pressure.record_measurement(node(1), Some(free), MemoryUse { used_bytes: used, limit_bytes: 2_000 });
         reason(&pressure, 7)
     };
     assert_eq!(measure(1_600, 1_600), None);
     assert_eq!(measure(1_599, 1_600), Some(Reason::DiskLow));
     assert_eq!(measure(1_650, 1_600), Some(Reason::DiskLow));
     assert_eq!(measure(1_700, 1_600), None);
-    assert_eq!(measure(1_700, 1_601), Some(Reason::MemoryHigh), "beyond four fifths");
+    assert_eq!(measure(1_700, 1_601), Some(Reason::MemoryHigh), "above 80% of the limit");
     assert!(pressure.is_short(node(1)) && !pressure.is_short(node(2)));
     assert_eq!(measure(1_700, 1_550), Some(Reason::MemoryHigh));
     assert_eq!(measure(1_700, 1_500), None);
@@ -77,28 +77,28 @@ fn a_node_that_is_short_of_something_refuses_what_comes_through_it_until_it_has_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_is_slow_while_its_syncs_take_long_and_some_time_after_that() {
+async fn disk_stays_slow_for_a_while_after_long_syncs() {
     let pressure = pressure(0, 0);
-    let look = |syncs: u64, sync_us: u64, syncing_us: u64| {
-        pressure.lock().note_syncs(&StorageStats { syncs, sync_us, syncing_us, ..StorageStats::default() });
-        pressure.measured(node(1), None, MemoryUse::default());
+    let measure = |syncs: u64, sync_us: u64, syncing_us: u64| {
+        pressure.lock().record_syncs(&StorageStats { syncs, sync_us, syncing_us, ..StorageStats::default() });
+        pressure.record_measurement(node(1), None, MemoryUse::default());
         (pressure.own().slow, pressure.is_short(node(1)), reason(&pressure, 1))
     };
     let (quick, slow) = ((false, false, None), (true, true, None));
-    assert_eq!(look(100, 1_000_000, 0), quick);
-    assert_eq!(look(102, 1_900_000, 499_999), quick);
-    assert_eq!(look(103, 2_400_000, 0), slow, "one write took half a second");
+    assert_eq!(measure(100, 1_000_000, 0), quick);
+    assert_eq!(measure(102, 1_900_000, 499_999), quick);
+    assert_eq!(measure(103, 2_400_000, 0), slow, "one write took half a second");
     tokio::time::advance(SLOW_FOR).await;
-    assert_eq!(look(103, 2_400_000, 0), quick, "nothing is written, and nothing is known");
-    assert_eq!(look(103, 2_400_000, 500_000), slow, "a write does not end");
+    assert_eq!(measure(103, 2_400_000, 0), quick, "an idle disk is not slow");
+    assert_eq!(measure(103, 2_400_000, 500_000), slow, "the current sync is stuck");
 }
 
 #[test]
-fn where_nothing_is_known_of_the_memory_it_is_never_too_much_unless_a_limit_is_set() {
+fn unknown_memory_size_is_never_high_without_a_configured_limit() {
     let unknown = pressure(0, 0);
-    unknown.measured(node(1), None, MemoryUse { used_bytes: 1 << 40, limit_bytes: 0 });
+    unknown.record_measurement(node(1), None, MemoryUse { used_bytes: 1 << 40, limit_bytes: 0 });
     assert_eq!(reason(&unknown, 1), None);
     let limited = pressure(0, 100);
-    limited.measured(node(1), None, MemoryUse { used_bytes: 101, limit_bytes: 0 });
+    limited.record_measurement(node(1), None, MemoryUse { used_bytes: 101, limit_bytes: 0 });
     assert_eq!(reason(&limited, 1), Some(Reason::MemoryHigh));
 }

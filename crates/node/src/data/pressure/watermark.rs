@@ -1,29 +1,29 @@
-//! A mark that is crossed at one level and left at another, so that nothing flutters around it.
+//! A threshold with hysteresis: it trips at one level and resets at another, so that it does not flap.
 
-/// Between the two levels lies this part of the mark: what a refusal brings back soon is more.
-const GAP: u64 = 16;
+/// The two levels differ by the threshold divided by this number.
+const HYSTERESIS_DIVISOR: u64 = 16;
 
-/// Whether a level is beyond its mark.
+/// Tracks whether a level has crossed its threshold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watermark {
-    beyond: bool,
+    tripped: bool,
 }
 
 impl Watermark {
-    pub(super) fn is_beyond(self) -> bool {
-        self.beyond
+    pub(super) fn is_tripped(self) -> bool {
+        self.tripped
     }
 
-    /// The level must not be below `min`; once it was, it must come above that by a sixteenth.
+    /// Trips if `level` is below `min`. Once tripped, it resets only at a sixteenth above `min`.
     pub(super) fn at_least(&mut self, level: u64, min: u64) {
-        let enough = if self.beyond { min.saturating_add(min / GAP) } else { min };
-        self.beyond = level < enough;
+        let enough = if self.tripped { min.saturating_add(min / HYSTERESIS_DIVISOR) } else { min };
+        self.tripped = level < enough;
     }
 
-    /// The level must not be above `max`; once it was, it must come below that by a sixteenth.
+    /// Trips if `level` is above `max`. Once tripped, it resets only at a sixteenth below `max`.
     pub(super) fn at_most(&mut self, level: u64, max: u64) {
-        let enough = if self.beyond { max - max / GAP } else { max };
-        self.beyond = level > enough;
+        let enough = if self.tripped { max - max / HYSTERESIS_DIVISOR } else { max };
+        self.tripped = level > enough;
     }
 }
 
@@ -32,12 +32,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_left_only_when_the_level_is_well_on_the_other_side() {
+    fn watermark_resets_only_past_the_hysteresis_margin() {
         let follow = |step: fn(&mut Watermark, u64), levels: &[u64]| -> Vec<bool> {
             let mut mark = Watermark::default();
             let mut at = |level: &u64| {
                 step(&mut mark, *level);
-                mark.is_beyond()
+                mark.is_tripped()
             };
             levels.iter().map(&mut at).collect()
         };

@@ -1,35 +1,35 @@
-//! What may go through in a second: a bucket that fills steadily and holds one second's worth.
+//! A token bucket for rate limits. It refills steadily and allows a burst of one second's worth.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How much the bucket holds: so much may come at once after a pause.
-const HOLDS: Duration = Duration::from_secs(1);
+/// The capacity of the bucket: after a pause, this much time's worth may pass at once.
+const BURST: Duration = Duration::from_secs(1);
 
-/// Kept as the time at which all that was taken would have gone through at the rate (the generic cell rate algorithm): one
-/// number, exact for any rate.
+/// A rate limiter that uses the generic cell rate algorithm. It stores only the time at which everything taken so far
+/// would have passed at the configured rate, which is exact for any rate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Bucket {
-    through: Option<Instant>,
+    drained_at: Option<Instant>,
 }
 
 impl Bucket {
-    /// How long to wait before anything may be taken; zero: now. Whoever may take anything may take any amount, so that what is
-    /// larger than the bucket goes through, too: who comes next waits for it.
+    /// Returns how long to wait before the next [`Self::take`]. When the wait is zero, any amount may be taken, so a
+    /// request larger than the bucket also passes. The next request then waits for the excess.
     pub(super) fn wait(&self, now: Instant) -> Duration {
-        self.through.map_or(Duration::ZERO, |at| at.saturating_duration_since(now).saturating_sub(HOLDS))
+        self.drained_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now).saturating_sub(BURST))
     }
 
-    /// Takes so much, of what comes at `per_second`, which is not 0.
+    /// Takes `amount` at a rate of `per_second`, which must not be 0.
     pub(super) fn take(&mut self, amount: u64, per_second: u64, now: Instant) {
-        let from = self.through.map_or(now, |at| at.max(now));
-        // Ten years are beyond all patience, and within what an instant can hold.
+        let from = self.drained_at.map_or(now, |at| at.max(now));
+        // Ten years: longer than any client waits, and small enough not to overflow an `Instant`.
         const LONGEST: Duration = Duration::from_secs(315_360_000);
         let rate = per_second.max(1);
         let nanos = u128::from(amount % rate) * 1_000_000_000 / u128::from(rate);
         let rest = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         let took = Duration::from_secs(amount / rate).saturating_add(rest).min(LONGEST);
-        self.through = from.checked_add(took).or(self.through);
+        self.drained_at = from.checked_add(took).or(self.drained_at);
     }
 }
 
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_may_come_at_once_and_the_rest_at_the_rate() {
+    fn allows_one_second_burst_then_the_rate() {
         let (mut bucket, now) = (Bucket::default(), Instant::now());
         let at = |ms: u64| now + Duration::from_millis(ms);
         for _ in 0..=10 {
@@ -49,14 +49,14 @@ mod tests {
         assert_eq!((bucket.wait(at(99)), bucket.wait(at(100))), (Duration::from_millis(1), Duration::ZERO));
         bucket.take(1, 10, at(100));
         assert_eq!(bucket.wait(at(100)), Duration::from_millis(100));
-        // After a pause there is a second's worth again, not more.
+        // After a pause, the burst is again one second's worth and no more.
         assert_eq!(bucket.wait(at(60_000)), Duration::ZERO);
         bucket.take(25, 10, at(60_000));
         assert_eq!(bucket.wait(at(60_000)), Duration::from_millis(1_500));
     }
 
     #[test]
-    fn over_any_time_no_more_goes_through_than_the_rate_and_a_second() {
+    fn throughput_never_exceeds_rate_plus_burst() {
         let (mut bucket, begun) = (Bucket::default(), Instant::now());
         let (mut now, mut taken) = (begun, 0);
         while now < begun + Duration::from_secs(30) {

@@ -1,13 +1,15 @@
-//! What tenants and users may do through this node. The quotas are replicated state of group 0; each node holds those that use it
-//! to the whole of them, by itself: so a bound is one of each node, and no node waits for another one's word.
+//! Enforces the quotas of namespaces and users on this node.
 //!
-//! A stream of publishes that is too fast is read more slowly, which its client's window feels; a single publish, and a stream that
-//! is one too many, is refused (`QUOTA_EXCEEDED`).
+//! Quotas are replicated state of group 0. Each node enforces the full quota independently, so a limit applies per node
+//! and nodes need no coordination.
+//!
+//! A publish stream that exceeds its rate is read more slowly, so flow control slows the client down. A single publish
+//! above the rate, and a stream above the stream limit, are refused with `QUOTA_EXCEEDED`.
 
 mod bucket;
 
 use bucket::Bucket;
-use quorate_machine::{Quota, QuotaOf};
+use quorate_machine::{Quota, QuotaTarget};
 use quorate_types::{NamespaceName, Reason, Refusal};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Clone handle.
+/// The quotas and their current usage on this node. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Quotas {
     inner: Arc<Inner>,
@@ -23,103 +25,108 @@ pub(crate) struct Quotas {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Whether there are any: looked at by every publish.
+    /// Whether any quota is set. Lets every publish skip the lock in the common case.
     any: AtomicBool,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    quotas: BTreeMap<QuotaOf, Kept>,
-    /// Open streams, also of those that have no quota yet.
-    streams: BTreeMap<QuotaOf, u32>,
+    quotas: BTreeMap<QuotaTarget, QuotaUsage>,
+    /// Number of open streams per namespace and user, also for those without a quota, because one may be set later.
+    streams: BTreeMap<QuotaTarget, u32>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct QuotaUsage {
     quota: Quota,
     messages: Bucket,
     bytes: Bucket,
 }
 
-/// Why something does not go through now, and for how long.
+/// An exceeded rate quota: how long to wait, and the refusal to return.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Exceeded {
     pub(crate) wait: Duration,
     pub(crate) refusal: Refusal,
 }
 
-/// Whose quotas something counts for.
-pub(crate) fn whose(namespace: &NamespaceName, user: Option<&str>) -> Vec<QuotaOf> {
-    let user = user.map(|user| QuotaOf::User(user.to_owned()));
-    std::iter::once(QuotaOf::Namespace(namespace.clone())).chain(user).collect()
+/// Returns the keys of the quotas that a request counts towards: its namespace and, if known, its user.
+pub(crate) fn quota_keys(namespace: &NamespaceName, user: Option<&str>) -> Vec<QuotaTarget> {
+    let user = user.map(|user| QuotaTarget::User(user.to_owned()));
+    std::iter::once(QuotaTarget::Namespace(namespace.clone())).chain(user).collect()
 }
 
 impl Quotas {
-    /// From now on these hold. What has gone through counts on.
-    pub(crate) fn set(&self, all: BTreeMap<QuotaOf, Quota>) {
+    /// Replaces all quotas. A quota that existed before keeps its usage.
+    pub(crate) fn set(&self, all: BTreeMap<QuotaTarget, Quota>) {
         let mut state = self.lock();
         let mut before = std::mem::take(&mut state.quotas);
-        let kept = |(of, quota): (QuotaOf, Quota)| {
-            let kept = Kept { quota, ..before.remove(&of).unwrap_or_default() };
-            (of, kept)
+        let usage = |(key, quota): (QuotaTarget, Quota)| {
+            let usage = QuotaUsage { quota, ..before.remove(&key).unwrap_or_default() };
+            (key, usage)
         };
-        state.quotas = all.into_iter().map(kept).collect();
+        state.quotas = all.into_iter().map(usage).collect();
         self.inner.any.store(!state.quotas.is_empty(), Ordering::Relaxed);
     }
 
-    /// Whether anybody has one.
+    /// Returns whether any quota is set.
     pub(crate) fn any(&self) -> bool {
         self.inner.any.load(Ordering::Relaxed)
     }
 
-    /// Publishes so much, if all concerned may publish anything now.
+    /// Charges a publish to the quotas in `keys`, if none of them is currently exceeded.
     ///
     /// # Errors
-    /// [`Exceeded`]: nothing was counted.
-    pub(crate) fn publish(&self, whose: &[QuotaOf], messages: u64, bytes: u64) -> Result<(), Exceeded> {
+    /// [`Exceeded`] if a quota is exceeded. The publish is then charged to none of them.
+    pub(crate) fn charge_publish(
+        &self,
+        keys: &[QuotaTarget],
+        messages: u64,
+        bytes: u64,
+    ) -> Result<(), Exceeded> {
         if !self.any() {
             return Ok(());
         }
         let now = Instant::now();
         let mut state = self.lock();
-        for of in whose {
-            if let Some(exceeded) = state.quotas.get(of).and_then(|kept| kept.exceeded(of, now)) {
+        for key in keys {
+            if let Some(exceeded) = state.quotas.get(key).and_then(|usage| usage.exceeded(key, now)) {
                 return Err(exceeded);
             }
         }
-        for of in whose {
-            if let Some(kept) = state.quotas.get_mut(of) {
-                let Quota { messages_per_second, bytes_per_second, .. } = kept.quota;
-                messages_per_second.into_iter().for_each(|rate| kept.messages.take(messages, rate, now));
-                bytes_per_second.into_iter().for_each(|rate| kept.bytes.take(bytes, rate, now));
+        for key in keys {
+            if let Some(usage) = state.quotas.get_mut(key) {
+                let Quota { messages_per_second, bytes_per_second, .. } = usage.quota;
+                messages_per_second.into_iter().for_each(|rate| usage.messages.take(messages, rate, now));
+                bytes_per_second.into_iter().for_each(|rate| usage.bytes.take(bytes, rate, now));
             }
         }
         Ok(())
     }
 
-    /// Opens a stream, which is counted until what is returned is dropped.
+    /// Counts a stream towards the quotas in `keys` until the returned guard is dropped.
     ///
     /// # Errors
     /// `QUOTA_EXCEEDED`.
-    pub(crate) fn open(&self, whose: Vec<QuotaOf>) -> Result<OpenStream, Refusal> {
+    pub(crate) fn open_stream(&self, keys: Vec<QuotaTarget>) -> Result<OpenStream, Refusal> {
         let mut state = self.lock();
-        for of in &whose {
-            let max = state.quotas.get(of).and_then(|kept| kept.quota.streams_max);
-            let open = state.streams.get(of).copied().unwrap_or_default();
+        for key in &keys {
+            let max = state.quotas.get(key).and_then(|usage| usage.quota.streams_max);
+            let open = state.streams.get(key).copied().unwrap_or_default();
             if let Some(max) = max.filter(|max| open >= *max) {
                 let text = format!(
-                    "{} has {open} streams open through this node, and may have {max}: close one, or use another node",
-                    named(of)
+                    "{} has {open} streams open through this node, and the limit is {max}: close one, or use another node",
+                    describe(key)
                 );
                 return Err(Refusal::new(Reason::QuotaExceeded, text));
             }
         }
-        for of in &whose {
-            *state.streams.entry(of.clone()).or_default() += 1;
+        for key in &keys {
+            *state.streams.entry(key.clone()).or_default() += 1;
         }
         drop(state);
-        Ok(OpenStream { quotas: self.clone(), whose })
+        Ok(OpenStream { quotas: self.clone(), keys })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -127,8 +134,8 @@ impl Quotas {
     }
 }
 
-impl Kept {
-    fn exceeded(&self, of: &QuotaOf, now: Instant) -> Option<Exceeded> {
+impl QuotaUsage {
+    fn exceeded(&self, key: &QuotaTarget, now: Instant) -> Option<Exceeded> {
         let Quota { messages_per_second, bytes_per_second, .. } = self.quota;
         let rates =
             [(messages_per_second, self.messages, "messages"), (bytes_per_second, self.bytes, "bytes")];
@@ -136,36 +143,36 @@ impl Kept {
             rates.into_iter().filter_map(|(rate, bucket, what)| Some((bucket.wait(now), rate?, what)));
         let (wait, rate, what) = waits.max_by_key(|(wait, ..)| *wait).filter(|(wait, ..)| !wait.is_zero())?;
         let text = format!(
-            "{} may publish {rate} {what} a second through each node: again in {} ms",
-            named(of),
+            "{} may publish {rate} {what} a second through each node: retry in {} ms",
+            describe(key),
             wait.as_millis().max(1)
         );
         Some(Exceeded { wait, refusal: Refusal::new(Reason::QuotaExceeded, text) })
     }
 }
 
-fn named(of: &QuotaOf) -> String {
-    match of {
-        QuotaOf::Namespace(name) => format!("namespace {name}"),
-        QuotaOf::User(name) => format!("user {name}"),
+fn describe(key: &QuotaTarget) -> String {
+    match key {
+        QuotaTarget::Namespace(name) => format!("namespace {name}"),
+        QuotaTarget::User(name) => format!("user {name}"),
     }
 }
 
-/// A stream that counts.
+/// A guard that counts one open stream until it is dropped.
 #[derive(Debug)]
 pub(crate) struct OpenStream {
     quotas: Quotas,
-    whose: Vec<QuotaOf>,
+    keys: Vec<QuotaTarget>,
 }
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
         let mut state = self.quotas.lock();
-        for of in &self.whose {
-            if let Some(open) = state.streams.get_mut(of) {
+        for key in &self.keys {
+            if let Some(open) = state.streams.get_mut(key) {
                 *open -= 1;
                 if *open == 0 {
-                    state.streams.remove(of);
+                    state.streams.remove(key);
                 }
             }
         }

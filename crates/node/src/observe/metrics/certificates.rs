@@ -1,14 +1,15 @@
-//! When certificates are over: read at each scrape, because they are replaced while the node runs.
+//! The expiry metric of the TLS certificates. It is read at each scrape, because certificates are replaced while the
+//! node runs.
 
 use super::page::Page;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use std::fmt;
 
-/// When a certificate is over, in seconds since 1970, if it is known.
+/// Returns when a certificate expires, in seconds since 1970, if known.
 pub(crate) type Expiry = Box<dyn Fn() -> Option<i64> + Send + Sync>;
 
-/// The certificates that are shown, by port.
+/// The expiry of each port's certificate, with the port's name.
 pub(crate) struct Certificates(pub(crate) Vec<(&'static str, Expiry)>);
 
 impl fmt::Debug for Certificates {
@@ -19,8 +20,8 @@ impl fmt::Debug for Certificates {
 
 impl Collector for Certificates {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "When the certificate of the port is over, in seconds since 1970";
-        let known = self.0.iter().filter_map(|(port, over_at)| Some(([("port", *port)], over_at()?)));
+        let help = "Expiry of the port's TLS certificate, in seconds since 1970";
+        let known = self.0.iter().filter_map(|(port, expires_at)| Some(([("port", *port)], expires_at()?)));
         Page(encoder).gauges("quorate_tls_certificate_expiry_seconds", help, known)
     }
 }

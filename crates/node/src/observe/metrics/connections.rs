@@ -8,8 +8,8 @@ use prometheus_client::metrics::gauge::Gauge;
 pub(crate) struct Connections {
     pub(crate) open: Gauge,
     pub(crate) accepted: Counter,
-    /// Refused at the connection limit.
+    /// Number of times a client was refused at the connection limit.
     pub(crate) refused: Counter,
-    /// Closed to make room for others.
+    /// Number of connections closed to make room for others.
     pub(crate) evicted: Counter,
 }

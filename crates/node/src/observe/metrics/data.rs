@@ -1,4 +1,4 @@
-//! What the data plane counts.
+//! The counters and histograms that the data plane updates as it handles requests.
 
 use super::Connections;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -11,9 +11,9 @@ use quorate_types::Reason;
 use quorate_wire::v1;
 use std::time::Duration;
 
-/// What was counted so far, and what is open now.
+/// The current values of the main counters and gauges, for the `Cluster.Stats` call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counted {
+pub(crate) struct CounterValues {
     pub(crate) published_messages: u64,
     pub(crate) published_bytes: u64,
     pub(crate) publishes_refused: u64,
@@ -29,19 +29,17 @@ struct ReasonLabel {
 }
 
 /// Handles of the data plane's metrics; cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct DataMetrics {
     published_messages: Counter,
     published_bytes: Counter,
     publish_refused: Family<ReasonLabel, Counter>,
-    /// Over all reasons.
+    /// The sum of `publish_refused` over all reasons.
     publishes_refused: Counter,
     requests_refused: Family<ReasonLabel, Counter>,
     publish_duplicates: Counter,
-    publish_seconds: Histogram,
     entries: Counter,
-    entry_operations: Histogram,
-    entry_bytes: Histogram,
+    histograms: Histograms,
     forward_retries: Counter,
     consumers: Gauge,
     delivered_messages: Counter,
@@ -52,146 +50,170 @@ pub(crate) struct DataMetrics {
     settle_refused: Counter,
     replies_dropped: Counter,
     spans_dropped: Counter,
-    /// Open connections of the clients' port.
+    /// The connections of the client port.
     pub(crate) client_connections: Connections,
-    /// Open connections of the peers' port.
+    /// The connections of the peer port.
     pub(crate) peer_connections: Connections,
 }
 
-/// No consumer holds more, as its credit is bounded: of a settle that names more, so many count as stale.
-const HELD_MAX: u64 = 10_000;
+#[derive(Clone, Debug)]
+struct Histograms {
+    publish_seconds: Histogram,
+    entry_operations: Histogram,
+    entry_bytes: Histogram,
+}
+
+impl Default for Histograms {
+    fn default() -> Self {
+        Self {
+            // From 0.5 ms (one fast fsync), doubling up to 8 s (close to a client's timeout).
+            publish_seconds: Histogram::new((0..15).map(|i| 0.000_5 * f64::from(1_u32 << i))),
+            // From 1, doubling up to 16,384.
+            entry_operations: Histogram::new((0..15).map(|i| f64::from(1_u32 << i))),
+            // From 256 B, quadrupling up to 4 MiB.
+            entry_bytes: Histogram::new((0..8).map(|i| 256.0 * f64::from(1_u32 << (2 * i)))),
+        }
+    }
+}
+
+/// The maximum credit of a consumer. At most this many messages of one settled range are counted as stale.
+const STALE_PER_RANGE_MAX: u64 = 10_000;
 
 impl DataMetrics {
-    /// Registers them.
+    /// Creates the metrics and registers them in `registry`.
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        // 0.5 ms (one fast fsync) doubling to 8 s (a client's patience).
-        let seconds = (0..15).map(|i| 0.000_5 * f64::from(1_u32 << i));
-        // 1 doubling to 16,384 operations; 256 B times four to 4 MiB.
-        let operations = (0..15).map(|i| f64::from(1_u32 << i));
-        let bytes = (0..8).map(|i| 256.0 * f64::from(1_u32 << (2 * i)));
-        let this = Self {
-            published_messages: Counter::default(),
-            published_bytes: Counter::default(),
-            publish_refused: Family::default(),
-            publishes_refused: Counter::default(),
-            requests_refused: Family::default(),
-            publish_duplicates: Counter::default(),
-            publish_seconds: Histogram::new(seconds),
-            entries: Counter::default(),
-            entry_operations: Histogram::new(operations),
-            entry_bytes: Histogram::new(bytes),
-            forward_retries: Counter::default(),
-            consumers: Gauge::default(),
-            delivered_messages: Counter::default(),
-            settle_requests: Counter::default(),
-            read_messages: Counter::default(),
-            settled_messages: Counter::default(),
-            settle_stale: Counter::default(),
-            settle_refused: Counter::default(),
-            replies_dropped: Counter::default(),
-            spans_dropped: Counter::default(),
-            client_connections: Connections::default(),
-            peer_connections: Connections::default(),
-        };
-        this.register(registry);
+        let this = Self::default();
+        this.register_publishing(registry);
+        this.register_consuming(registry);
+        this.register_connections_and_traces(registry);
         this
     }
 
-    fn register(&self, to: &mut Registry) {
+    fn register_publishing(&self, registry: &mut Registry) {
         let m = self.clone();
-        to.register(
+        registry.register(
             "quorate_published_messages",
-            "Messages confirmed to publishers of this node",
+            "Messages confirmed to publishers connected to this node",
             m.published_messages,
         );
-        to.register("quorate_published_bytes", "Bytes of these messages, as encoded", m.published_bytes);
-        to.register("quorate_publish_refused", "Publishes not done, by reason", m.publish_refused);
-        to.register(
+        registry.register(
+            "quorate_published_bytes",
+            "Encoded bytes of messages confirmed by this node",
+            m.published_bytes,
+        );
+        registry.register(
+            "quorate_publish_refused",
+            "Publishes refused by this node, by reason",
+            m.publish_refused,
+        );
+        registry.register(
             "quorate_publish_duplicates",
-            "Publishes not stored again because their topic knew the message id",
+            "Publishes skipped as duplicates because their topic already had the message ID",
             m.publish_duplicates,
         );
-        to.register("quorate_publish_seconds", "From a publish's arrival to its confirm", m.publish_seconds);
-        to.register("quorate_entries", "Raft entries proposed by this node as a leader", m.entries);
-        to.register("quorate_entry_operations", "Operations per proposed entry", m.entry_operations);
-        to.register("quorate_entry_bytes", "Bytes per proposed entry", m.entry_bytes);
-        to.register(
+        registry.register(
+            "quorate_publish_seconds",
+            "Time from the arrival of a publish to its confirm",
+            m.histograms.publish_seconds,
+        );
+        registry.register("quorate_entries", "Raft entries proposed by this node as a leader", m.entries);
+        registry.register(
+            "quorate_entry_operations",
+            "Operations per proposed Raft entry",
+            m.histograms.entry_operations,
+        );
+        registry.register("quorate_entry_bytes", "Bytes per proposed Raft entry", m.histograms.entry_bytes);
+        registry.register(
             "quorate_forward_retries",
-            "Times that operations were sent to a leader again",
+            "Times that this node retried forwarding its operations to a group's leader",
             m.forward_retries,
         );
-        to.register("quorate_consumers", "Consumers connected to this node", m.consumers);
-        to.register(
-            "quorate_delivered_messages",
-            "Messages handed to consumers of this node",
-            m.delivered_messages,
-        );
-        to.register(
-            "quorate_settle_requests",
-            "Settle requests of consumers of this node",
-            m.settle_requests,
-        );
-        to.register("quorate_read_messages", "Messages handed to readers of this node", m.read_messages);
-        to.register(
-            "quorate_requests_refused",
-            "Requests of clients, other than those of a stream of publishes, that were refused, by reason",
-            m.requests_refused,
-        );
-        to.register(
-            "quorate_settled_messages",
-            "Messages settled by consumers of this node",
-            m.settled_messages,
-        );
-        to.register(
-            "quorate_settle_stale_messages",
-            "Messages whose lease had moved on when a consumer of this node settled them",
-            m.settle_stale,
-        );
-        to.register(
-            "quorate_settle_refused",
-            "Settle requests of consumers of this node that were not done",
-            m.settle_refused,
-        );
-        to.register("quorate_replies_dropped", "Replies that found their inbox full", m.replies_dropped);
-        self.register_outside(to);
     }
 
-    /// Registers the metrics of connections and of the trace exporter.
-    fn register_outside(&self, to: &mut Registry) {
+    fn register_consuming(&self, registry: &mut Registry) {
         let m = self.clone();
-        to.register("quorate_client_connections", "Open client connections", m.client_connections.open);
-        to.register(
+        registry.register("quorate_consumers", "Consumers connected to this node", m.consumers);
+        registry.register(
+            "quorate_delivered_messages",
+            "Messages delivered to consumers connected to this node",
+            m.delivered_messages,
+        );
+        registry.register(
+            "quorate_settle_requests",
+            "Settle requests received from consumers connected to this node",
+            m.settle_requests,
+        );
+        registry.register(
+            "quorate_read_messages",
+            "Messages sent to readers through this node",
+            m.read_messages,
+        );
+        registry.register(
+            "quorate_requests_refused",
+            "Client requests refused by this node, by reason, excluding publishes on a stream",
+            m.requests_refused,
+        );
+        registry.register(
+            "quorate_settled_messages",
+            "Messages settled by consumers connected to this node",
+            m.settled_messages,
+        );
+        registry.register(
+            "quorate_settle_stale_messages",
+            "Messages that a consumer on this node tried to settle after its lease had ended",
+            m.settle_stale,
+        );
+        registry.register(
+            "quorate_settle_refused",
+            "Refused settle requests of consumers connected to this node",
+            m.settle_refused,
+        );
+        registry.register(
+            "quorate_replies_dropped",
+            "Replies dropped because their inbox was full",
+            m.replies_dropped,
+        );
+    }
+
+    fn register_connections_and_traces(&self, registry: &mut Registry) {
+        let m = self.clone();
+        registry.register("quorate_client_connections", "Open client connections", m.client_connections.open);
+        registry.register(
             "quorate_client_connections_accepted",
             "Accepted client connections",
             m.client_connections.accepted,
         );
-        to.register(
+        registry.register(
             "quorate_client_connections_refused",
             "Times that a client was refused at the connection limit",
             m.client_connections.refused,
         );
-        to.register(
+        registry.register(
             "quorate_client_connections_evicted",
             "Client connections that were closed to make room for others",
             m.client_connections.evicted,
         );
-        to.register("quorate_peer_connections", "Open connections from other nodes", m.peer_connections.open);
-        to.register(
+        registry.register(
+            "quorate_peer_connections",
+            "Open connections from other nodes",
+            m.peer_connections.open,
+        );
+        registry.register(
             "quorate_peer_connections_accepted",
             "Accepted connections from other nodes",
             m.peer_connections.accepted,
         );
-        to.register(
+        registry.register(
             "quorate_spans_dropped",
-            "Spans of traces that the collector did not take in time",
+            "Trace spans dropped because the collector was unreachable or too slow",
             m.spans_dropped,
         );
     }
 
-    /// What was counted so far.
-    pub(crate) fn counted(&self) -> Counted {
+    /// Returns the current values of the main counters and gauges.
+    pub(crate) fn values(&self) -> CounterValues {
         let open = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or_default();
-        Counted {
+        CounterValues {
             published_messages: self.published_messages.get(),
             published_bytes: self.published_bytes.get(),
             publishes_refused: self.publishes_refused.get(),
@@ -205,7 +227,7 @@ impl DataMetrics {
     pub(crate) fn published(&self, messages: u64, bytes: u64, took: Duration) {
         self.published_messages.inc_by(messages);
         self.published_bytes.inc_by(bytes);
-        self.publish_seconds.observe(took.as_secs_f64());
+        self.histograms.publish_seconds.observe(took.as_secs_f64());
     }
 
     pub(crate) fn publish_refused(&self, reason: Reason) {
@@ -217,15 +239,15 @@ impl DataMetrics {
         self.requests_refused.get_or_create(&ReasonLabel { reason: reason.code() }).inc();
     }
 
-    /// The answer to a settle request.
+    /// Counts the response to a settle request.
     pub(crate) fn settled(&self, answer: &v1::Settled) {
         if answer.error.is_some() {
             self.settle_refused.inc();
         }
         for result in &answer.results {
             self.settled_messages.inc_by(result.settled);
-            // A range may name any number of messages.
-            self.settle_stale.inc_by(result.stale.min(HELD_MAX));
+            // A client can name a range of any size, so cap the count.
+            self.settle_stale.inc_by(result.stale.min(STALE_PER_RANGE_MAX));
         }
     }
 
@@ -233,11 +255,11 @@ impl DataMetrics {
         self.publish_duplicates.inc();
     }
 
-    pub(crate) fn entry_cut(&self, operations: usize, bytes: usize) {
+    pub(crate) fn entry_proposed(&self, operations: usize, bytes: usize) {
         self.entries.inc();
-        // Counts far below 2^52: exact as f64.
-        self.entry_operations.observe(operations as f64);
-        self.entry_bytes.observe(bytes as f64);
+        // Both values are far below 2^52, so the conversion to f64 is exact.
+        self.histograms.entry_operations.observe(operations as f64);
+        self.histograms.entry_bytes.observe(bytes as f64);
     }
 
     pub(crate) fn forward_retried(&self) {
@@ -245,9 +267,9 @@ impl DataMetrics {
     }
 
     /// Counts a connected consumer until the guard is dropped.
-    pub(crate) fn consumer(&self) -> ConsumerCount {
+    pub(crate) fn consumer(&self) -> ConsumerGuard {
         self.consumers.inc();
-        ConsumerCount(self.consumers.clone())
+        ConsumerGuard(self.consumers.clone())
     }
 
     pub(crate) fn delivered(&self, messages: u64) {
@@ -271,11 +293,11 @@ impl DataMetrics {
     }
 }
 
-/// One connected consumer.
+/// A guard that counts one connected consumer until it is dropped.
 #[derive(Debug)]
-pub(crate) struct ConsumerCount(Gauge);
+pub(crate) struct ConsumerGuard(Gauge);
 
-impl Drop for ConsumerCount {
+impl Drop for ConsumerGuard {
     fn drop(&mut self) {
         self.0.dec();
     }

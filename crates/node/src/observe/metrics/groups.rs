@@ -1,4 +1,4 @@
-//! The replicas that run on this node.
+//! Per-group metrics, for each Raft group with a replica on this node.
 
 use super::page::{Label, Page};
 use crate::observe::stats::GroupStats;
@@ -23,59 +23,64 @@ pub(super) fn write(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
     let mut each = |name: &str, help: &str, value: &dyn Fn(&GroupStats) -> u64| {
         page.gauges(name, help, all.iter().map(|group| ([label(group)], value(group))))
     };
-    each("quorate_group_leader", "1 where this node leads the group", &|g| u64::from(g.leads()))?;
-    let help = "1 while this node knows who leads the group";
+    each("quorate_group_leader", "1 while this node leads the group", &|g| u64::from(g.is_leader()))?;
+    let help = "1 while this node knows the group's leader";
     each("quorate_group_has_leader", help, &|g| u64::from(g.status.leadership.leader.is_some()))?;
-    each("quorate_group_term", "The group's newest term known here", &|g| g.status.leadership.term)?;
+    each("quorate_group_term", "The group's Raft term, as known to this node", &|g| {
+        g.status.leadership.term
+    })?;
     each("quorate_group_voters", "Nodes that vote in the group", &|g| g.status.members.voters.len() as u64)?;
-    let help = "Nodes that get everything of the group and do not vote";
+    let help = "Nodes that replicate the group's log without voting";
     each("quorate_group_learners", help, &|g| g.status.members.learners.len() as u64)?;
-    each("quorate_group_last_index", "Newest entry in the log here", &|g| g.status.last.unwrap_or_default())?;
-    let help = "Newest entry known to be committed";
+    each("quorate_group_last_index", "Index of the last entry in this node's log of the group", &|g| {
+        g.status.last.unwrap_or_default()
+    })?;
+    let help = "Index of the group's last entry that this node knows to be committed";
     each("quorate_group_commit_index", help, &|g| g.status.committed.map_or(0, |id| id.index))?;
-    let help = "Newest entry applied here";
+    let help = "Index of the group's last entry that this node has applied";
     each("quorate_group_applied_index", help, &|g| g.status.applied.map_or(0, |id| id.index))?;
-    let help = "Entry that the newest snapshot covers";
+    let help = "Index of the last entry in this node's newest snapshot of the group";
     each("quorate_group_snapshot_index", help, &|g| g.status.snapshot.map_or(0, |id| id.index))?;
-    each("quorate_group_log_entries", "Entries that the group's log has here", &|g| {
+    each("quorate_group_log_entries", "Entries in this node's log of the group", &|g| {
         let purged = g.status.purged.map_or(0, |id| id.index);
         g.status.last.unwrap_or_default().saturating_sub(purged)
     })?;
-    let help = "The version of the state machine that the group has";
+    let help = "The group's state machine version";
     each("quorate_group_machine_version", help, &|g| u64::from(g.status.machine_version))?;
-    let help = "Entries whose messages somebody still needs";
+    let help = "Log entries of the group whose messages are still needed";
     each("quorate_group_live_blocks", help, &|g| g.shard.live_blocks as u64)?;
-    let help = "Messages of the group that are unsettled, over all its subscriptions";
+    let help = "Unsettled messages in all subscriptions of the group";
     each("quorate_group_unsettled_messages", help, &|g| g.shard.unsettled)?;
-    let help = "Consumers that are attached to the group's subscriptions, on whatever node";
+    let help = "Consumers attached to the group's subscriptions, on any node";
     each("quorate_group_consumers", help, &|g| g.shard.consumers as u64)?;
-    let help =
-        "Topics of the group; of those beyond the first thousand of the node there are no other metrics";
+    let help = "Topics in the group; only the first 1,000 on a node have per-topic metrics";
     each("quorate_group_topics", help, &|g| g.shard.topics_total as u64)?;
-    let help = "Subscriptions of the group; of those beyond the first thousand of the node there are no other metrics";
+    let help = "Subscriptions in the group; only the first 1,000 on a node have per-subscription metrics";
     each("quorate_group_subscriptions", help, &|g| g.shard.subscriptions_total as u64)?;
-    let help = "Subscriptions whose ledger does not add up: an alarm when it is not 0";
-    each("quorate_group_violations", help, &|g| g.shard.violations as u64)?;
-    let help = "Bytes that compaction by key would free, if nothing else holds them";
+    let help = "Subscriptions of the group whose message counters do not add up; any value but 0 is a bug";
+    each("quorate_group_invariant_violations", help, &|g| g.shard.violations as u64)?;
+    let help =
+        "Bytes that compaction by key can free in the group, unless retention or a backfill needs them";
     each("quorate_group_compactable_bytes", help, &|g| g.shard.compactable_bytes)?;
-    let help = "Operations of this node that wait for the group's answer";
-    each("quorate_unanswered_operations", help, &|g| g.unanswered as u64)?;
-    let help = "How far the time of the group's log is ahead of this node's clock";
+    let help = "Operations submitted through this node that the group has not answered yet";
+    each("quorate_pending_operations", help, &|g| g.pending_operations as u64)?;
+    let help = "Seconds by which the group's log time is ahead of this node's clock";
     let ahead = all.iter().map(|group| ([label(group)], group.time_ahead.as_secs_f64()));
     page.gauges("quorate_group_time_ahead_seconds", help, ahead)?;
     roles(page, all)?;
-    of_leaders(page, all)
+    leader_metrics(page, all)
 }
 
 fn roles(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
     let row = |g: &GroupStats| ([label(g), ("role", name(g.status.role).into())], 1_u64);
-    let help = "What this node is in the group, as a label: leader, follower, candidate, learner or stopped";
+    let help =
+        "This node's Raft role in the group, as a label: leader, follower, candidate, learner or stopped";
     page.gauges("quorate_group_role", help, all.iter().map(row))
 }
 
-/// What only the leader knows.
-fn of_leaders(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
-    let led = || all.iter().filter(|g| g.leads());
+/// Writes the metrics that only a group's leader can report.
+fn leader_metrics(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
+    let led = || all.iter().filter(|g| g.is_leader());
     let lag = led().flat_map(|g| {
         let last = g.status.last.unwrap_or_default();
         g.status.matched.iter().map(move |(voter, at)| {
@@ -83,9 +88,9 @@ fn of_leaders(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
             (labels, last.saturating_sub(at.unwrap_or_default()))
         })
     });
-    let help = "On the leader: entries that a member's log is behind its own";
+    let help = "Entries by which a member's log lags behind the leader's; reported by the leader";
     page.gauges("quorate_group_replication_lag_entries", help, lag)?;
     let age = led().filter_map(|g| g.status.quorum_ack_age.map(|age| ([label(g)], age.as_secs_f64())));
-    let help = "On the leader: how long ago a majority answered it last";
+    let help = "Seconds since a majority of the group last acknowledged the leader; reported by the leader";
     page.gauges("quorate_group_quorum_age_seconds", help, age)
 }

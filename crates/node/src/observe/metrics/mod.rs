@@ -1,47 +1,48 @@
-//! The metrics page: what the data plane counted, and the node's figures, read when asked. Every name on it is stable, and is in
-//! docs/metrics.md.
+//! The `/metrics` page. It combines the data plane's counters with the node's stats, which are read at each scrape.
+//!
+//! Metric names are stable. A test checks that docs/reference/metrics.md lists each of them with its type and labels.
 
 mod certificates;
 mod connections;
-mod contents;
 mod data;
 mod groups;
 mod node;
 mod page;
+mod topics_and_subscriptions;
 
 use crate::observe::stats::NodeStats;
 use certificates::Certificates;
 pub(crate) use certificates::Expiry;
 pub(crate) use connections::Connections;
-pub(crate) use data::{Counted, DataMetrics};
-use page::Shown;
+pub(crate) use data::{CounterValues, DataMetrics};
+use page::StatsCollector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::registry::Registry;
 use std::fmt;
 
-/// What is counted while the node runs; the rest is read at each scrape.
+/// The metrics that are updated while the node runs. All others are read at each scrape.
 pub(crate) struct Metrics {
-    counted: Registry,
+    registry: Registry,
     /// Handles for the data plane.
     pub(crate) data: DataMetrics,
 }
 
 impl Metrics {
-    /// `certificates`: those that are shown, by port.
+    /// Creates the metrics. `certificates` has the expiry of each TLS port's certificate.
     pub(crate) fn new(certificates: Vec<(&'static str, Expiry)>) -> Self {
-        let mut counted = Registry::default();
-        let data = DataMetrics::new(&mut counted);
-        counted.register_collector(Box::new(Certificates(certificates)));
-        Self { counted, data }
+        let mut registry = Registry::default();
+        let data = DataMetrics::new(&mut registry);
+        registry.register_collector(Box::new(Certificates(certificates)));
+        Self { registry, data }
     }
 
-    /// The page in OpenMetrics text.
-    pub(crate) fn render(&self, figures: Option<NodeStats>) -> Result<String, fmt::Error> {
+    /// Renders the page as OpenMetrics text. `stats` is `None` while the node is not serving yet.
+    pub(crate) fn render(&self, stats: Option<NodeStats>) -> Result<String, fmt::Error> {
         let mut text = String::new();
-        encode_registry(&mut text, &self.counted)?;
-        if let Some(figures) = figures {
+        encode_registry(&mut text, &self.registry)?;
+        if let Some(stats) = stats {
             let mut read = Registry::default();
-            read.register_collector(Box::new(Shown(figures)));
+            read.register_collector(Box::new(StatsCollector(stats)));
             encode_registry(&mut text, &read)?;
         }
         encode_eof(&mut text)?;

@@ -1,6 +1,6 @@
-//! How figures are written on the page.
+//! Helpers that write gauges, counters and histograms to the metrics page.
 
-use super::{contents, groups, node};
+use super::{groups, node, topics_and_subscriptions};
 use crate::observe::stats::NodeStats;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
@@ -13,23 +13,23 @@ use std::fmt;
 /// A label and its value.
 pub(super) type Label<'a> = (&'static str, Cow<'a, str>);
 
-/// Writes metrics one after the other. A metric is there also when nothing has a value of it: so that what is on the page does not
-/// depend on what the node holds.
+/// Writes metrics to the page. A metric's description is written even if it has no samples, so that the list of metrics
+/// does not depend on the node's data.
 pub(super) struct Page<'a>(pub(super) DescriptorEncoder<'a>);
 
 impl Page<'_> {
-    /// One value.
+    /// Writes a gauge without labels.
     pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl EncodeGaugeValue) -> fmt::Result {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
     }
 
-    /// One count; its name gets the suffix `_total`.
+    /// Writes a counter without labels. Its name gets the suffix `_total`.
     pub(super) fn counter(&mut self, name: &str, help: &str, value: impl EncodeCounterValue) -> fmt::Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         metric.encode_counter::<NoLabelSet, _, f64>(&value, None)
     }
 
-    /// A value for each set of labels.
+    /// Writes a gauge with one sample per set of labels.
     pub(super) fn gauges<L: EncodeLabelSet, V: EncodeGaugeValue>(
         &mut self,
         name: &str,
@@ -40,7 +40,7 @@ impl Page<'_> {
         rows.into_iter().try_for_each(|(labels, value)| metric.encode_family(&labels)?.encode_gauge(&value))
     }
 
-    /// A count for each set of labels; the name gets the suffix `_total`.
+    /// Writes a counter with one sample per set of labels. Its name gets the suffix `_total`.
     pub(super) fn counters<L: EncodeLabelSet>(
         &mut self,
         name: &str,
@@ -53,7 +53,7 @@ impl Page<'_> {
         })
     }
 
-    /// A histogram: its sum, and how many there are in each bucket alone, with the bucket's upper bound; the last one's is
+    /// Writes a histogram. Each bucket is an upper bound and a non-cumulative count. The last bound must be
     /// [`f64::MAX`].
     pub(super) fn histogram(
         &mut self,
@@ -68,15 +68,15 @@ impl Page<'_> {
     }
 }
 
-/// NodeStats as metrics.
+/// Encodes [`NodeStats`] as metrics.
 #[derive(Debug)]
-pub(super) struct Shown(pub(super) NodeStats);
+pub(super) struct StatsCollector(pub(super) NodeStats);
 
-impl Collector for Shown {
+impl Collector for StatsCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = Page(encoder);
         node::write(&mut page, &self.0)?;
         groups::write(&mut page, &self.0.groups)?;
-        contents::write(&mut page, &self.0.groups)
+        topics_and_subscriptions::write(&mut page, &self.0.groups)
     }
 }

@@ -1,21 +1,21 @@
-//! The page and its document say the same.
+//! Tests of the metrics page, and that it matches docs/reference/metrics.md.
 
 use super::*;
 use crate::observe::stats::GroupStats;
 use quorate_consensus::{GroupStatus, Leadership, Members, Role};
-use quorate_machine::{DeadLettersView, Ledger, ShardFigures, SubscriptionFigures, TopicFigures};
+use quorate_machine::{DeadLettersView, MessageCounters, ShardStats, SubscriptionStats, TopicStats};
 use quorate_storage::StorageStats;
 use quorate_types::{GroupId, Incarnation, MemoryUse, Millis, NodeId, Reason, Voter};
 use quorate_wire::v1;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const DOCUMENT: &str = include_str!("../../../../../docs/metrics.md");
+const DOCUMENT: &str = include_str!("../../../../../docs/reference/metrics.md");
 
-/// Everything that may be on the page is on it.
+/// Returns stats for which every metric has a sample.
 fn full() -> NodeStats {
     let voter = Voter { node: NodeId::new(1), incarnation: Incarnation::new(1) };
-    let topic = TopicFigures {
+    let topic = TopicStats {
         name: quorate_wire::topic("orders").unwrap(),
         published: 7,
         messages: 3,
@@ -24,13 +24,13 @@ fn full() -> NodeStats {
         compacted: Some((2, 200)),
         message_ids: 1,
     };
-    let subscription = SubscriptionFigures {
+    let subscription = SubscriptionStats {
         name: quorate_wire::subscription("packing").unwrap(),
         consumers: 1,
-        ledger: Ledger { routed: 6, acked: 6, ..Ledger::default() },
+        counters: MessageCounters { routed: 6, acked: 6, ..MessageCounters::default() },
         backlog_bytes: Some(10),
         oldest_stored: Some(Millis::new(5_000)),
-        dead_letters: DeadLettersView { first_ends: Some(Millis::new(9_000)), ..DeadLettersView::default() },
+        dead_letters: DeadLettersView { next_expiry: Some(Millis::new(9_000)), ..DeadLettersView::default() },
     };
     let status = GroupStatus {
         group: GroupId::new(1),
@@ -47,16 +47,21 @@ fn full() -> NodeStats {
         state_hash: 0,
         machine_version: 1,
     };
-    let shard = ShardFigures {
+    let shard = ShardStats {
         topics: vec![topic],
         topics_total: 1,
         subscriptions: vec![subscription],
         subscriptions_total: 1,
-        ..ShardFigures::default()
+        ..ShardStats::default()
     };
     let storage = StorageStats { sync_us: 1_500_000, ..StorageStats::default() };
-    let group =
-        GroupStats { status, namespace: "shop".to_owned(), time_ahead: Duration::ZERO, unanswered: 2, shard };
+    let group = GroupStats {
+        status,
+        namespace: "shop".to_owned(),
+        time_ahead: Duration::ZERO,
+        pending_operations: 2,
+        shard,
+    };
     NodeStats {
         cluster: "c".to_owned(),
         node: 1,
@@ -67,9 +72,9 @@ fn full() -> NodeStats {
         disk_low: false,
         memory_high: false,
         free_bytes: 3,
-        counted: Counted::default(),
-        unanswered_bytes: 4,
-        unanswered_bytes_max: 5,
+        counters: CounterValues::default(),
+        pending_bytes: 4,
+        pending_bytes_max: 5,
         storage,
         groups: vec![group],
     }
@@ -77,13 +82,13 @@ fn full() -> NodeStats {
 
 fn page() -> String {
     let metrics = Metrics::new(vec![("client", Box::new(|| Some(1)))]);
-    // Those with labels are on the page when something was counted.
+    // A labelled counter has samples only after it was incremented.
     metrics.data.publish_refused(Reason::DiskLow);
     metrics.data.request_refused(Reason::TopicNotFound);
     metrics.render(Some(full())).unwrap()
 }
 
-/// Of each metric its kind and its labels, by the name that its samples have.
+/// The type and label names of each metric, keyed by the name of its samples.
 type Described = BTreeMap<String, (String, BTreeSet<String>)>;
 
 fn exposed(page: &str) -> Described {
@@ -116,16 +121,19 @@ fn documented() -> Described {
 }
 
 #[test]
-fn every_metric_is_in_the_document_with_its_kind_and_labels_and_the_other_way_round() {
+fn metrics_match_their_documentation() {
     let (exposed, documented) = (exposed(&page()), documented());
     let missing: Vec<_> = exposed.iter().filter(|(name, what)| documented.get(*name) != Some(what)).collect();
-    assert!(missing.is_empty(), "not in docs/metrics.md, or otherwise there: {missing:#?}");
+    assert!(
+        missing.is_empty(),
+        "missing from docs/reference/metrics.md, or with another type or labels: {missing:#?}"
+    );
     let gone: Vec<_> = documented.keys().filter(|name| !exposed.contains_key(*name)).collect();
-    assert!(gone.is_empty(), "in docs/metrics.md only: {gone:?}");
+    assert!(gone.is_empty(), "in docs/reference/metrics.md only: {gone:?}");
 }
 
 #[test]
-fn a_metric_without_a_value_is_on_the_page_all_the_same() {
+fn metric_without_samples_is_still_described() {
     let mut empty = full();
     empty.groups.clear();
     let page = Metrics::new(Vec::new()).render(Some(empty)).unwrap();
@@ -134,14 +142,14 @@ fn a_metric_without_a_value_is_on_the_page_all_the_same() {
 }
 
 #[test]
-fn figures_are_on_the_page_as_they_are() {
+fn stats_are_rendered_with_their_values() {
     let page = page();
     for line in [
         r#"quorate_group_replication_lag_entries{group="1",node="1"} 2"#,
         r#"quorate_group_quorum_age_seconds{group="1"} 1.5"#,
         r#"quorate_group_role{group="1",role="leader"} 1"#,
         r#"quorate_topic_published_total{group="1",namespace="shop",topic="orders"} 7"#,
-        r#"quorate_subscription_messages{group="1",namespace="shop",subscription="packing",place="acked"} 6"#,
+        r#"quorate_subscription_messages{group="1",namespace="shop",subscription="packing",state="acked"} 6"#,
         r#"quorate_subscription_oldest_unsettled_timestamp_seconds{group="1",namespace="shop",subscription="packing"} 5"#,
         "quorate_fsync_seconds_sum 1.5",
         r#"quorate_publish_refused_total{reason="DISK_LOW"} 1"#,
@@ -151,7 +159,7 @@ fn figures_are_on_the_page_as_they_are() {
 }
 
 #[test]
-fn what_a_consumer_settled_and_what_was_stale_is_counted() {
+fn settled_and_stale_messages_are_counted() {
     let metrics = Metrics::new(Vec::new());
     let results = vec![v1::SettleResult { settled: 3, stale: 1 }, v1::SettleResult { settled: 2, stale: 0 }];
     metrics.data.settled(&v1::Settled { id: 1, results, error: None });

@@ -1,4 +1,5 @@
-//! Tells a collector, a few hundred spans at a time. What it does not take in time is lost: traces must never hold up messages.
+//! Exports finished spans to the collector in batches. Spans that the collector does not accept in time are dropped,
+//! because tracing must never delay messages.
 
 use super::span::attribute;
 use crate::observe::metrics::DataMetrics;
@@ -15,12 +16,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
-/// Spans of one request: far below the 4 MiB that a collector takes.
+/// Maximum number of spans per request: far below the 4 MiB that a collector accepts.
 const BATCH_MAX: usize = 512;
-/// A span waits so long for others.
-const GATHER: Duration = Duration::from_millis(500);
-/// A collector that takes longer is given up for this batch.
-const TELL_WITHIN: Duration = Duration::from_secs(5);
+/// How long the first span of a batch waits for more spans.
+const LINGER: Duration = Duration::from_millis(500);
+/// The timeout of one export request. After it, the batch is dropped.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Exporter {
     client: TraceServiceClient<Channel>,
@@ -47,48 +48,48 @@ impl Exporter {
         Ok(Self { client: TraceServiceClient::new(channel), resource, metrics })
     }
 
-    /// Until the node stops; what has ended by then is told.
-    pub(super) async fn run(mut self, mut told: mpsc::Receiver<Span>, stop: CancellationToken) {
+    /// Exports spans until the node stops, including the spans that are queued at that time.
+    pub(super) async fn run(mut self, mut finished: mpsc::Receiver<Span>, stop: CancellationToken) {
         loop {
             let first = tokio::select! {
                 biased;
-                first = told.recv() => first,
-                () = stop.cancelled() => told.try_recv().ok(),
+                first = finished.recv() => first,
+                () = stop.cancelled() => finished.try_recv().ok(),
             };
             let Some(first) = first else { return };
             let mut spans = vec![first];
-            let until = Instant::now() + GATHER;
+            let until = Instant::now() + LINGER;
             while spans.len() < BATCH_MAX && !stop.is_cancelled() {
-                match timeout_at(until, told.recv()).await {
+                match timeout_at(until, finished.recv()).await {
                     Ok(Some(span)) => spans.push(span),
                     Ok(None) | Err(_) => break,
                 }
             }
             while spans.len() < BATCH_MAX
-                && let Ok(span) = told.try_recv()
+                && let Ok(span) = finished.try_recv()
             {
                 spans.push(span);
             }
-            self.tell(spans).await;
+            self.export(spans).await;
         }
     }
 
-    async fn tell(&mut self, spans: Vec<Span>) {
+    async fn export(&mut self, spans: Vec<Span>) {
         let count = spans.len() as u64;
         let scope = InstrumentationScope { name: "quorate".to_owned(), ..InstrumentationScope::default() };
         let scope_spans = vec![ScopeSpans { scope: Some(scope), spans, ..ScopeSpans::default() }];
-        let of_node =
+        let resource_spans =
             ResourceSpans { resource: Some(self.resource.clone()), scope_spans, ..ResourceSpans::default() };
-        let request = ExportTraceServiceRequest { resource_spans: vec![of_node] };
-        match timeout(TELL_WITHIN, self.client.export(request)).await {
+        let request = ExportTraceServiceRequest { resource_spans: vec![resource_spans] };
+        match timeout(EXPORT_TIMEOUT, self.client.export(request)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(status)) => self.lost(count, &status.to_string()),
-            Err(_) => self.lost(count, "it does not answer"),
+            Ok(Err(status)) => self.record_dropped(count, &status.to_string()),
+            Err(_) => self.record_dropped(count, "the request timed out"),
         }
     }
 
-    fn lost(&self, spans: u64, why: &str) {
+    fn record_dropped(&self, spans: u64, why: &str) {
         self.metrics.spans_dropped(spans);
-        tracing::debug!(spans, why, "the collector of traces did not take them");
+        tracing::debug!(spans, why, "dropped spans that could not be exported to the trace collector");
     }
 }

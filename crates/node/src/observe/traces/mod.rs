@@ -1,12 +1,16 @@
-//! What becomes of single messages, told to a collector of traces (OpenTelemetry, OTLP over gRPC).
+//! Traces individual messages and exports the spans to an OpenTelemetry collector (OTLP over gRPC).
 //!
-//! A message that comes with a sampled `traceparent` header is followed: through the node that took it (`quorate publish`), through the
-//! leader (`quorate commit`: from its arrival in the batcher until a majority has it), to a consumer (`quorate deliver`: how long it
-//! waited) and back (`quorate settle`). Each of these is a span of the client's trace, whose parent is the client's span: the header
-//! stays in the message as it was, so that every node that meets it knows all that it has to, and nothing of traces has to be
-//! passed between nodes.
+//! A message with a sampled `traceparent` header gets up to four kinds of spans:
 //!
-//! Off, which is the default, nothing looks into messages for it.
+//! - `quorate publish`, on the node that received it;
+//! - `quorate commit`, on the leader, from its arrival in the batcher until a majority has it;
+//! - `quorate deliver`, from when it was stored until it is sent to a consumer;
+//! - `quorate settle`, for its settlement.
+//!
+//! The parent of each span is the client's span. The header stays in the message unchanged, so nodes need not pass any
+//! trace context to each other.
+//!
+//! Tracing is off by default, and messages are then not inspected at all.
 
 mod exporter;
 mod span;
@@ -23,27 +27,28 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// Messages of one request, of one operation and of one response that are followed: a client that samples everything must not make
-/// a node spend its time on it.
-const FOLLOWED_MAX: usize = 32;
-/// Spans that wait to be told; what comes beyond them is dropped, and counted.
-const WAITING_MAX: usize = 4_096;
+/// Maximum number of traced messages per request, operation or response. It limits the cost of a client that samples
+/// every message.
+const SPANS_PER_REQUEST_MAX: usize = 32;
+/// Maximum number of spans queued for export. Further spans are dropped and counted.
+const QUEUED_SPANS_MAX: usize = 4_096;
 
-/// Clone handle; off it costs a look at an option.
+/// Creates spans for sampled messages. The default value has tracing off, at the cost of one `Option` check. Cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub(crate) struct Traces(Option<Arc<Inner>>);
 
 struct Inner {
     node: NodeId,
-    /// Traces are followed whose ids end with a number below this, of 2^64.
-    share: u128,
+    /// A trace is sampled if the low 64 bits of its ID are below this number.
+    sample_threshold: u128,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     ended: mpsc::Sender<otlp::Span>,
     metrics: DataMetrics,
 }
 
-/// What following needs of the world.
+/// The external resources that tracing uses.
 pub(crate) struct TraceEnvironment {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
@@ -51,10 +56,11 @@ pub(crate) struct TraceEnvironment {
 }
 
 impl Traces {
-    /// Follows messages if a collector is named; ends with `stop`, when what was followed has been told.
+    /// Starts tracing if a collector is configured. When `stop` is cancelled, the exporter sends the queued spans and
+    /// exits.
     ///
     /// # Errors
-    /// When the collector's address is none.
+    /// If the collector's address is malformed.
     pub(crate) fn start(
         config: &TraceConfig,
         (node, cluster): (NodeId, &str),
@@ -63,12 +69,12 @@ impl Traces {
         stop: CancellationToken,
     ) -> Result<Self, AddressError> {
         let Some(collector) = &config.collector else { return Ok(Self::default()) };
-        let (ended, told) = mpsc::channel(WAITING_MAX);
+        let (ended, finished) = mpsc::channel(QUEUED_SPANS_MAX);
         let exporter = Exporter::new(collector, &*environment.collector, (node, cluster), metrics.clone())?;
-        tokio::spawn(exporter.run(told, stop));
+        tokio::spawn(exporter.run(finished, stop));
         let inner = Inner {
             node,
-            share: share(config.per_million),
+            sample_threshold: sample_threshold(config.per_million),
             clock: environment.clock,
             entropy: environment.entropy,
             ended,
@@ -77,77 +83,78 @@ impl Traces {
         Ok(Self(Some(Arc::new(inner))))
     }
 
-    /// Whether nothing is followed.
+    /// Returns whether tracing is off.
     pub(crate) fn is_off(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The trace of a message that is to be followed.
-    pub(crate) fn of_message(&self, message: &[u8]) -> Option<TraceParent> {
+    /// Returns the trace context of an encoded message, if the message is sampled.
+    pub(crate) fn sampled_parent(&self, message: &[u8]) -> Option<TraceParent> {
         let inner = self.0.as_ref()?;
         let (_, value) = headers(message).find(|(name, _)| *name == TraceParent::HEADER)?;
-        TraceParent::parse(value).ok().filter(|parent| parent.is_sampled() && inner.follows(parent))
+        TraceParent::parse(value).ok().filter(|parent| parent.is_sampled() && inner.is_sampled(parent))
     }
 
-    /// A span for each of these messages that is to be followed; none, at no cost, when nothing is.
-    pub(crate) fn of_messages<'a>(
+    /// Begins a span for each sampled message, and calls `annotate` on it. Costs nothing if tracing is off.
+    pub(crate) fn begin_for_messages<'a>(
         &self,
         kind: Kind,
         messages: impl IntoIterator<Item = &'a Bytes>,
-        say: impl Fn(&mut Span),
+        annotate: impl Fn(&mut Span),
     ) -> Spans {
         if self.is_off() {
             return Spans::default();
         }
-        let followed = messages.into_iter().filter_map(|message| self.of_message(message));
-        let spans = followed.take(FOLLOWED_MAX).filter_map(|parent| self.begin(kind, parent));
-        Spans::of(spans.map(|mut span| {
-            say(&mut span);
+        let sampled = messages.into_iter().filter_map(|message| self.sampled_parent(message));
+        let spans = sampled.take(SPANS_PER_REQUEST_MAX).filter_map(|parent| self.begin(kind, parent));
+        Spans::collect(spans.map(|mut span| {
+            annotate(&mut span);
             span
         }))
     }
 
-    /// The same of the messages of a publish, as they lie in the fragment of its operation.
-    pub(crate) fn of_fragment(
+    /// Like [`Self::begin_for_messages`], for the `count` messages in the fragment of a publish operation.
+    pub(crate) fn begin_for_fragment(
         &self,
         kind: Kind,
         fragment: &Rope,
         count: u64,
-        say: impl Fn(&mut Span),
+        annotate: impl Fn(&mut Span),
     ) -> Spans {
         if self.is_off() || count == 0 {
             return Spans::default();
         }
         let Ok(count) = u32::try_from(count) else { return Spans::default() };
         let whole = Bytes::from(fragment.parts().concat());
-        // What is malformed is refused elsewhere.
+        // A malformed fragment gets no spans. It is refused elsewhere.
         let messages = quorate_machine::block::bodies(&whole, 0, 0, count).unwrap_or_default();
-        self.of_messages(kind, &messages, say)
+        self.begin_for_messages(kind, &messages, annotate)
     }
 
-    /// A span that begins now.
+    /// Begins a span now. Returns `None` if tracing is off.
     pub(crate) fn begin(&self, kind: Kind, parent: TraceParent) -> Option<Span> {
         self.0.as_ref().map(|inner| Span::begin(Arc::clone(inner), kind, parent))
     }
 }
 
 impl Inner {
-    /// The same on every node: the trace's id decides.
-    fn follows(&self, parent: &TraceParent) -> bool {
+    /// Returns whether a trace is sampled. This depends only on the trace ID, so all nodes agree.
+    fn is_sampled(&self, parent: &TraceParent) -> bool {
         let trace = parent.trace();
         let low = trace.last_chunk().map_or(0, |low| u64::from_be_bytes(*low));
-        u128::from(low) < self.share
+        u128::from(low) < self.sample_threshold
     }
 
-    fn tell(&self, span: otlp::Span) {
+    fn enqueue(&self, span: otlp::Span) {
         if self.ended.try_send(span).is_err() {
             self.metrics.spans_dropped(1);
         }
     }
 }
 
-/// A part of all ids.
-fn share(per_million: u32) -> u128 {
+/// Converts a sampling rate to a threshold out of 2^64. The second term offsets the rounding, so that 100% includes
+/// every ID.
+fn sample_threshold(per_million: u32) -> u128 {
     (1 << 64) / 1_000_000 * u128::from(per_million.min(1_000_000))
         + u128::from(per_million >= 1_000_000) * 1_000_000
 }

@@ -1,4 +1,4 @@
-//! One step of a message's way, from its beginning to its end.
+//! A span records one step in the life of a message: its publish, commit, delivery or settlement.
 
 use super::Inner;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
@@ -7,16 +7,16 @@ use quorate_types::{Millis, Refusal, TraceParent};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Which step.
+/// The step that a span measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// From the publish's arrival at a node to its confirm.
     Publish,
-    /// From its arrival in the leader's batcher until it is committed and applied.
+    /// From the publish's arrival in the leader's batcher until it is committed and applied.
     Commit,
-    /// From when it was stored until it is handed to a consumer's connection.
+    /// From when the message was stored until it is handed to a consumer's connection.
     Deliver,
-    /// From the settle's arrival to its answer.
+    /// From the arrival of a settle request to its response.
     Settle,
 }
 
@@ -30,7 +30,7 @@ impl Kind {
         }
     }
 
-    const fn of_otlp(self) -> SpanKind {
+    const fn to_otlp(self) -> SpanKind {
         match self {
             Self::Publish | Self::Settle => SpanKind::Server,
             Self::Commit => SpanKind::Internal,
@@ -39,14 +39,14 @@ impl Kind {
     }
 }
 
-/// Told when it is dropped: what nobody ended any more has ended, too.
+/// A span in progress. Dropping it ends the span and queues it for export.
 pub(crate) struct Span {
     inner: Arc<Inner>,
     kind: Kind,
     parent: TraceParent,
-    /// The wall clock when it began, and the monotonic one, by which its length is measured.
+    /// The wall-clock start time. The duration is measured from `started`, which is monotonic.
     wall: Millis,
-    begun: Instant,
+    started: Instant,
     attributes: Vec<KeyValue>,
     failed: Option<String>,
 }
@@ -54,21 +54,21 @@ pub(crate) struct Span {
 impl Span {
     pub(super) fn begin(inner: Arc<Inner>, kind: Kind, parent: TraceParent) -> Self {
         let wall = inner.clock.now();
-        Self { inner, kind, parent, wall, begun: Instant::now(), attributes: Vec::new(), failed: None }
+        Self { inner, kind, parent, wall, started: Instant::now(), attributes: Vec::new(), failed: None }
     }
 
-    /// It began earlier: at this time of the log.
-    pub(crate) fn since(&mut self, at: Millis) {
+    /// Moves the start back to `at`, a timestamp from the log.
+    pub(crate) fn backdate(&mut self, at: Millis) {
         self.wall = at.min(self.wall);
     }
 
-    /// Says something about it, under a name of OpenTelemetry's conventions where there is one.
-    pub(crate) fn say(&mut self, name: &str, value: &str) {
+    /// Adds a string attribute. Use the name from OpenTelemetry's semantic conventions if one exists.
+    pub(crate) fn set_str(&mut self, name: &str, value: &str) {
         self.add(name, Value::StringValue(value.to_owned()));
     }
 
-    /// The same with a number.
-    pub(crate) fn count(&mut self, name: &str, value: u64) {
+    /// Adds an integer attribute.
+    pub(crate) fn set_u64(&mut self, name: &str, value: u64) {
         self.add(name, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)));
     }
 
@@ -88,24 +88,25 @@ pub(super) fn attribute(name: &str, value: Value) -> KeyValue {
 impl Drop for Span {
     fn drop(&mut self) {
         let now = self.inner.clock.now();
-        let begun = self.wall.get().saturating_mul(1_000_000);
-        let lasted = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        // One that began in the past ends by the wall clock; the others are measured by one that does not jump.
+        let start_ns = self.wall.get().saturating_mul(1_000_000);
+        let lasted = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        // A delivery span is backdated, so it ends by the wall clock. The others use the monotonic clock, which cannot
+        // jump.
         let end =
-            if self.kind == Kind::Deliver { now.get().saturating_mul(1_000_000) } else { begun + lasted };
+            if self.kind == Kind::Deliver { now.get().saturating_mul(1_000_000) } else { start_ns + lasted };
         let status =
             self.failed.take().map(|message| otlp::Status { message, code: StatusCode::Error.into() });
         self.attributes.push(attribute("messaging.system", Value::StringValue("quorate".to_owned())));
         let node = i64::try_from(self.inner.node.get()).unwrap_or(i64::MAX);
         self.attributes.push(attribute("quorate.node", Value::IntValue(node)));
-        self.inner.tell(otlp::Span {
+        self.inner.enqueue(otlp::Span {
             trace_id: self.parent.trace().to_vec(),
             span_id: self.inner.entropy.next_u64().max(1).to_be_bytes().to_vec(),
             parent_span_id: self.parent.span().to_vec(),
             name: self.kind.name().to_owned(),
-            kind: self.kind.of_otlp().into(),
-            start_time_unix_nano: begun,
-            end_time_unix_nano: end.max(begun),
+            kind: self.kind.to_otlp().into(),
+            start_time_unix_nano: start_ns,
+            end_time_unix_nano: end.max(start_ns),
             attributes: std::mem::take(&mut self.attributes),
             status,
             ..otlp::Span::default()
@@ -113,21 +114,21 @@ impl Drop for Span {
     }
 }
 
-/// Spans that begin and end together; most often none.
+/// Spans that begin and end together. Usually empty.
 #[derive(Default)]
 pub(crate) struct Spans(Vec<Span>);
 
 impl Spans {
-    pub(super) fn of(spans: impl Iterator<Item = Span>) -> Self {
+    pub(super) fn collect(spans: impl Iterator<Item = Span>) -> Self {
         Self(spans.collect())
     }
 
-    /// Adds one, if there is one.
+    /// Adds a span if it is `Some`.
     pub(crate) fn push(&mut self, span: Option<Span>) {
         self.0.extend(span);
     }
 
-    /// Ends them with what was answered.
+    /// Ends all spans, and marks them as failed if a refusal is given.
     pub(crate) fn end(mut self, failed: Option<&Refusal>) {
         if let Some(refusal) = failed {
             self.0.iter_mut().for_each(|span| span.fail(refusal));

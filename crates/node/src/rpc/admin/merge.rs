@@ -1,20 +1,37 @@
-//! Merges the responses of several shards.
+//! Merges the responses of a namespace's shards to an admin query into one response, and splits listings into pages.
 
-use crate::data::gateway::ShardAt;
+use crate::data::gateway::ShardLocation;
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 
-/// Merges one page of each shard into one page, and returns whether other names follow.
+/// Maximum number of items on one page of a listing.
+const PAGE_MAX: u32 = 1_000;
+
+/// Returns the first `limit` items whose name sorts after `after`, and whether more follow. `items` must be sorted by
+/// name.
+pub(crate) fn page<T>(
+    items: impl Iterator<Item = T>,
+    name: impl Fn(&T) -> &str,
+    after: &str,
+    limit: u32,
+) -> (Vec<T>, bool) {
+    let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) };
+    let mut rest = items.filter(|item| after.is_empty() || name(item) > after);
+    let page = rest.by_ref().take(limit as usize).collect();
+    (page, rest.next().is_some())
+}
+
+/// Merges one page from each shard into a single page. Also returns whether more pages follow.
 ///
-/// Each input page is sorted by name, and comes with whether others follow in its shard. The merged page has at most `limit`
-/// names, each with the items of all shards.
+/// Each input page is sorted by name and is paired with a flag that says whether its shard has more. The merged page
+/// has at most `limit` names, each with its items from all shards.
 pub(crate) fn pages<T>(
     pages: Vec<(Vec<T>, bool)>,
     name: impl Fn(&T) -> String,
     limit: u32,
 ) -> (Vec<Vec<T>>, bool) {
-    let is_cut = pages.iter().any(|(_, more)| *more);
-    // A shard whose page was cut can have more of any name after the last one on its page, so those names are left for later.
+    let is_truncated = pages.iter().any(|(_, more)| *more);
+    // A shard with a truncated page may have any name after its last one, so leave those names for the next page.
     let known = pages.iter().filter(|(_, more)| *more).filter_map(|(page, _)| page.last().map(&name)).min();
     let mut named: BTreeMap<String, Vec<T>> = BTreeMap::new();
     for item in pages.into_iter().flat_map(|(page, _)| page) {
@@ -25,33 +42,34 @@ pub(crate) fn pages<T>(
     let first =
         named.into_iter().take(limit).take_while(|(name, _)| known.as_ref().is_none_or(|k| name <= k));
     let first: Vec<Vec<T>> = first.map(|(_, items)| items).collect();
-    let more = is_cut || first.len() < count;
+    let more = is_truncated || first.len() < count;
     (first, more)
 }
 
-/// Merges what the shards respond about a topic. Offsets and counters are sums. The other fields come from its home shard.
-pub(crate) fn topic(mut parts: Vec<(ShardAt, v1::Topic)>) -> v1::Topic {
+/// Merges the shards' descriptions of a topic. Offsets and counters are summed. The other fields are taken from the home
+/// shard.
+pub(crate) fn topic(mut parts: Vec<(ShardLocation, v1::Topic)>) -> v1::Topic {
     parts.sort_by_key(|(at, topic)| (!at.place.is_home_of(&topic.name), at.place.shard));
     let mut shards: Vec<v1::TopicShard> = parts.iter().map(|(at, topic)| topic_shard(*at, topic)).collect();
     shards.sort_by_key(|part| part.shard);
     let mut parts = parts.into_iter().map(|(_, topic)| topic);
-    let Some(mut whole) = parts.next() else { return v1::Topic::default() };
-    if !whole.config.as_ref().is_some_and(|config| config.spread_by_key) {
-        return whole;
+    let Some(mut merged) = parts.next() else { return v1::Topic::default() };
+    if !merged.config.as_ref().is_some_and(|config| config.spread_by_key) {
+        return merged;
     }
     for part in parts {
-        whole.first_offset += part.first_offset;
-        whole.next_offset += part.next_offset;
-        whole.messages += part.messages;
-        whole.bytes += part.bytes;
-        whole.unrouted += part.unrouted;
-        whole.dead_letters += part.dead_letters;
+        merged.first_offset += part.first_offset;
+        merged.next_offset += part.next_offset;
+        merged.messages += part.messages;
+        merged.bytes += part.bytes;
+        merged.unrouted += part.unrouted;
+        merged.dead_letters += part.dead_letters;
     }
-    whole.shards = shards;
-    whole
+    merged.shards = shards;
+    merged
 }
 
-fn topic_shard(at: ShardAt, topic: &v1::Topic) -> v1::TopicShard {
+fn topic_shard(at: ShardLocation, topic: &v1::Topic) -> v1::TopicShard {
     v1::TopicShard {
         shard: at.place.shard,
         group: at.group.get(),
@@ -63,42 +81,44 @@ fn topic_shard(at: ShardAt, topic: &v1::Topic) -> v1::TopicShard {
     }
 }
 
-/// Merges what the shards respond about a subscription, in the order of the shards. Its counters are sums.
-pub(crate) fn subscription(parts: Vec<(ShardAt, v1::Subscription)>) -> v1::Subscription {
+/// Merges the shards' descriptions of a subscription, given in shard order. The counters are summed.
+pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1::Subscription {
     if parts.len() < 2 {
         return parts.into_iter().next().map(|(_, only)| only).unwrap_or_default();
     }
-    let mut whole = v1::Subscription::default();
-    let (mut ledger, mut dead_letters) = (v1::Ledger::default(), v1::DeadLetters::default());
+    let mut merged = v1::Subscription::default();
+    let (mut counters, mut dead_letters) =
+        (v1::SubscriptionCounters::default(), v1::DeadLetterStats::default());
     for (at, part) in parts {
-        let of_part = part.ledger.unwrap_or_default();
-        add(&mut ledger, &of_part);
-        whole.consumers = whole.consumers.max(part.consumers);
-        whole.oldest_stored_ms = whole.oldest_stored_ms.into_iter().chain(part.oldest_stored_ms).min();
+        let shard_counters = part.counters.unwrap_or_default();
+        add(&mut counters, &shard_counters);
+        merged.consumers = merged.consumers.max(part.consumers);
+        merged.oldest_stored_ms = merged.oldest_stored_ms.into_iter().chain(part.oldest_stored_ms).min();
         let dead = part.dead_letters.unwrap_or_default();
         dead_letters.bytes += dead.bytes;
         dead_letters.full |= dead.full;
-        dead_letters.first_ends_ms = dead_letters.first_ends_ms.into_iter().chain(dead.first_ends_ms).min();
-        whole.shards.push(v1::SubscriptionShard {
+        dead_letters.oldest_expires_at_ms =
+            dead_letters.oldest_expires_at_ms.into_iter().chain(dead.oldest_expires_at_ms).min();
+        merged.shards.push(v1::SubscriptionShard {
             shard: at.place.shard,
             group: part.group,
             consumers: part.consumers,
-            ledger: Some(of_part),
+            counters: Some(shard_counters),
             oldest_unsettled: part.oldest_unsettled,
             oldest_stored_ms: part.oldest_stored_ms,
         });
-        if whole.name.is_empty() {
-            (whole.name, whole.config, whole.group) = (part.name, part.config, part.group);
+        if merged.name.is_empty() {
+            (merged.name, merged.config, merged.group) = (part.name, part.config, part.group);
         }
     }
-    whole.ledger = Some(ledger);
-    whole.dead_letters = Some(dead_letters);
-    whole
+    merged.counters = Some(counters);
+    merged.dead_letters = Some(dead_letters);
+    merged
 }
 
 /// Adds all counters. The pattern names every field, so that a new counter does not compile until it is added here.
-fn add(sum: &mut v1::Ledger, part: &v1::Ledger) {
-    let v1::Ledger {
+fn add(sum: &mut v1::SubscriptionCounters, part: &v1::SubscriptionCounters) {
+    let v1::SubscriptionCounters {
         routed,
         ready,
         leased,
@@ -124,22 +144,22 @@ fn add(sum: &mut v1::Ledger, part: &v1::Ledger) {
     sum.dead += dead;
 }
 
-/// Merges what the shards respond about a subscription, its bindings, consumers and marks, in the order of the shards.
+/// Merges the shards' descriptions of a subscription with its bindings, consumers and marks, given in shard order.
 pub(crate) fn subscription_details(
-    parts: Vec<(ShardAt, v1::DescribeSubscriptionResponse)>,
+    parts: Vec<(ShardLocation, v1::DescribeSubscriptionResponse)>,
 ) -> v1::DescribeSubscriptionResponse {
-    let mut whole = v1::DescribeSubscriptionResponse::default();
+    let mut merged = v1::DescribeSubscriptionResponse::default();
     let mut subscriptions = Vec::new();
     let mut marks: BTreeMap<String, v1::Mark> = BTreeMap::new();
     for (at, part) in parts {
         subscriptions.push((at, part.subscription.unwrap_or_default()));
         for binding in part.bindings {
-            if !whole.bindings.contains(&binding) {
-                whole.bindings.push(binding);
+            if !merged.bindings.contains(&binding) {
+                merged.bindings.push(binding);
             }
         }
-        whole.consumers.extend(part.consumers);
-        whole.catching_up.extend(part.catching_up);
+        merged.consumers.extend(part.consumers);
+        merged.backfills.extend(part.backfills);
         for mark in part.marks {
             match marks.get_mut(&mark.name) {
                 Some(known) => known.topics.extend(mark.topics),
@@ -147,10 +167,10 @@ pub(crate) fn subscription_details(
             }
         }
     }
-    whole.bindings.sort_by(|a, b| (&a.topic, &a.filter).cmp(&(&b.topic, &b.filter)));
-    whole.subscription = Some(subscription(subscriptions));
-    whole.marks = marks.into_values().collect();
-    whole
+    merged.bindings.sort_by(|a, b| (&a.topic, &a.filter).cmp(&(&b.topic, &b.filter)));
+    merged.subscription = Some(subscription(subscriptions));
+    merged.marks = marks.into_values().collect();
+    merged
 }
 
 #[cfg(test)]
@@ -158,25 +178,25 @@ mod tests {
     use super::*;
     use quorate_types::{GroupId, ShardPlace, Shards};
 
-    fn at(shard: u32) -> ShardAt {
+    fn at(shard: u32) -> ShardLocation {
         let place = ShardPlace { shard, shards: Shards::new(3).unwrap() };
-        ShardAt { group: GroupId::new(u64::from(shard) + 10), place }
+        ShardLocation { group: GroupId::new(u64::from(shard) + 10), place }
     }
 
     #[test]
-    fn pages_of_several_shards_are_one_page_that_leaves_no_name_out() {
+    fn merged_page_skips_no_names() {
         let page = |names: &[&'static str], more| (names.to_vec(), more);
         let all = |pages, limit| super::pages(pages, |name: &&str| (*name).to_owned(), limit);
-        let whole = vec![page(&["a", "c"], false), page(&["a", "b"], false)];
-        assert_eq!(all(whole.clone(), 0), (vec![vec!["a", "a"], vec!["b"], vec!["c"]], false));
-        assert_eq!(all(whole, 2), (vec![vec!["a", "a"], vec!["b"]], true));
-        // The second one has others after `b`, which may be `c` as well.
+        let merged = vec![page(&["a", "c"], false), page(&["a", "b"], false)];
+        assert_eq!(all(merged.clone(), 0), (vec![vec!["a", "a"], vec!["b"], vec!["c"]], false));
+        assert_eq!(all(merged, 2), (vec![vec!["a", "a"], vec!["b"]], true));
+        // The second shard has more names after `b`, possibly including `c`.
         let cut = vec![page(&["a", "c"], false), page(&["a", "b"], true)];
         assert_eq!(all(cut, 9), (vec![vec!["a", "a"], vec!["b"]], true));
     }
 
     #[test]
-    fn a_spread_topic_is_the_sum_of_its_parts_and_another_one_is_as_it_is() {
+    fn only_spread_topics_are_summed_over_shards() {
         let part = |messages, spread_by_key| v1::Topic {
             name: "orders".to_owned(),
             config: Some(v1::TopicConfig { spread_by_key, ..Default::default() }),
@@ -184,33 +204,38 @@ mod tests {
             next_offset: 10 * messages,
             ..Default::default()
         };
-        let whole = topic(vec![(at(2), part(1, true)), (at(0), part(2, true)), (at(1), part(4, true))]);
-        assert_eq!((whole.messages, whole.next_offset), (7, 70));
-        let shards: Vec<_> = whole.shards.iter().map(|s| (s.shard, s.group, s.messages)).collect();
+        let merged = topic(vec![(at(2), part(1, true)), (at(0), part(2, true)), (at(1), part(4, true))]);
+        assert_eq!((merged.messages, merged.next_offset), (7, 70));
+        let shards: Vec<_> = merged.shards.iter().map(|s| (s.shard, s.group, s.messages)).collect();
         assert_eq!(shards, [(0, 10, 2), (1, 11, 4), (2, 12, 1)]);
         assert_eq!(topic(vec![(at(2), part(1, false))]), part(1, false));
     }
 
     #[test]
-    fn the_ledger_of_a_subscription_is_the_sum_over_its_shards() {
+    fn subscription_counters_are_summed_over_shards() {
         let part = |routed, acked, consumers, stored| v1::Subscription {
             name: "s".to_owned(),
             consumers,
-            ledger: Some(v1::Ledger { routed, acked, ready: routed - acked, ..Default::default() }),
+            counters: Some(v1::SubscriptionCounters {
+                routed,
+                acked,
+                ready: routed - acked,
+                ..Default::default()
+            }),
             oldest_unsettled: Some(3),
             oldest_stored_ms: stored,
             ..Default::default()
         };
-        let whole = subscription(vec![(at(0), part(5, 2, 1, Some(9))), (at(1), part(7, 7, 2, None))]);
-        let ledger = whole.ledger.unwrap();
-        assert_eq!((ledger.routed, ledger.ready, ledger.acked), (12, 3, 9));
-        assert_eq!((whole.consumers, whole.oldest_stored_ms, whole.oldest_unsettled), (2, Some(9), None));
-        assert_eq!(whole.shards.iter().map(|s| s.oldest_unsettled).collect::<Vec<_>>(), [Some(3); 2]);
+        let merged = subscription(vec![(at(0), part(5, 2, 1, Some(9))), (at(1), part(7, 7, 2, None))]);
+        let counters = merged.counters.unwrap();
+        assert_eq!((counters.routed, counters.ready, counters.acked), (12, 3, 9));
+        assert_eq!((merged.consumers, merged.oldest_stored_ms, merged.oldest_unsettled), (2, Some(9), None));
+        assert_eq!(merged.shards.iter().map(|s| s.oldest_unsettled).collect::<Vec<_>>(), [Some(3); 2]);
         assert_eq!(subscription(vec![(at(0), part(5, 2, 1, None))]), part(5, 2, 1, None));
     }
 
     #[test]
-    fn what_shards_say_of_a_subscription_is_put_together() {
+    fn subscription_bindings_and_marks_are_merged() {
         let binding = |topic: &str| v1::Binding { topic: topic.to_owned(), ..Default::default() };
         let mark = |shard| v1::Mark {
             name: "m".to_owned(),
@@ -218,8 +243,9 @@ mod tests {
             ..Default::default()
         };
         let part = |shard: u32, topics: &[&str]| {
-            let ledger = Some(v1::Ledger { routed: 2, ready: 2, ..Default::default() });
-            let subscription = Some(v1::Subscription { name: "s".to_owned(), ledger, ..Default::default() });
+            let counters = Some(v1::SubscriptionCounters { routed: 2, ready: 2, ..Default::default() });
+            let subscription =
+                Some(v1::Subscription { name: "s".to_owned(), counters, ..Default::default() });
             let bindings = topics.iter().map(|topic| binding(topic)).collect();
             let marks = vec![mark(shard)];
             (
@@ -227,9 +253,19 @@ mod tests {
                 v1::DescribeSubscriptionResponse { subscription, bindings, marks, ..Default::default() },
             )
         };
-        let whole = subscription_details(vec![part(0, &["b", "c"]), part(1, &["a", "b"])]);
-        assert_eq!(whole.bindings, [binding("a"), binding("b"), binding("c")]);
-        assert_eq!(whole.marks[0].topics.iter().map(|topic| topic.shard).collect::<Vec<_>>(), [0, 1]);
-        assert_eq!(whole.subscription.and_then(|s| s.ledger).map(|l| l.routed), Some(4));
+        let merged = subscription_details(vec![part(0, &["b", "c"]), part(1, &["a", "b"])]);
+        assert_eq!(merged.bindings, [binding("a"), binding("b"), binding("c")]);
+        assert_eq!(merged.marks[0].topics.iter().map(|topic| topic.shard).collect::<Vec<_>>(), [0, 1]);
+        assert_eq!(merged.subscription.and_then(|s| s.counters).map(|l| l.routed), Some(4));
+    }
+
+    #[test]
+    fn consecutive_pages_have_no_gaps() {
+        let names = ["a", "b", "c", "d"];
+        let all = |after: &str, limit| page(names.into_iter(), |n| n, after, limit);
+        assert_eq!(all("", 2), (vec!["a", "b"], true));
+        assert_eq!(all("b", 2), (vec!["c", "d"], false));
+        assert_eq!(all("", 0), (names.to_vec(), false));
+        assert_eq!(all("d", 2), (vec![], false));
     }
 }

@@ -1,47 +1,31 @@
-//! `quorate.v1.Admin`: namespaces, topics, subscriptions, bindings and producers, through any node.
+//! `quorate.v1.Admin`: manages namespaces, topics, subscriptions, bindings and producers. Any node accepts these calls.
 
 mod changes;
+pub(super) mod convert;
 mod merge;
 pub(crate) mod namespaces;
 mod operations;
+pub(super) mod parse;
 mod queries;
 mod update_mask;
-pub(super) mod view;
 
 use crate::data::gateway::Gateway;
-use quorate_machine::Answer;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1::{self, admin_server::Admin};
-use std::time::Duration;
-use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-/// The service. It sends every change through the gateway to the leaders of the shards concerned.
+/// Implements `quorate.v1.Admin`. Sends every change through the gateway to the leaders of the affected shards.
 #[derive(Clone)]
 pub(crate) struct AdminService {
     gateway: Gateway,
-    timeout: Duration,
     create_topics: bool,
 }
 
 impl AdminService {
-    /// `timeout`: how long a change may wait for a majority. `create_topics`: a binding creates its topic, and a subscription its
-    /// dead-letter topic.
-    pub(crate) fn new(gateway: Gateway, timeout: Duration, create_topics: bool) -> Self {
-        Self { gateway, timeout, create_topics }
+    /// If `create_topics` is set, a binding creates its topic and a subscription creates its dead-letter topic.
+    pub(crate) fn new(gateway: Gateway, create_topics: bool) -> Self {
+        Self { gateway, create_topics }
     }
-
-    fn deadline(&self) -> Instant {
-        Instant::now() + self.timeout
-    }
-
-    fn respond<T>(&self, result: Result<T, Refusal>) -> Result<Response<T>, Status> {
-        result.map(Response::new).map_err(|refusal| self.gateway.status(&refusal))
-    }
-}
-
-pub(crate) fn unexpected(answer: &Answer) -> Refusal {
-    Refusal::new(Reason::NotReady, format!("unexpected answer {answer:?}: a node of another version leads"))
 }
 
 #[tonic::async_trait]
@@ -50,28 +34,28 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::CreateNamespaceRequest>,
     ) -> Result<Response<v1::CreateNamespaceResponse>, Status> {
-        self.respond(self.create_and_open_namespace(request.get_ref()).await)
+        self.gateway.respond(self.create_and_open_namespace(request.get_ref()).await)
     }
 
     async fn delete_namespace(
         &self,
         request: Request<v1::DeleteNamespaceRequest>,
     ) -> Result<Response<v1::DeleteNamespaceResponse>, Status> {
-        self.respond(self.close_and_delete_namespace(request.get_ref()).await)
+        self.gateway.respond(self.close_and_delete_namespace(request.get_ref()).await)
     }
 
     async fn describe_namespace(
         &self,
         request: Request<v1::DescribeNamespaceRequest>,
     ) -> Result<Response<v1::DescribeNamespaceResponse>, Status> {
-        self.respond(self.fetch_namespace(request.get_ref()).await)
+        self.gateway.respond(self.fetch_namespace(request.get_ref()).await)
     }
 
     async fn list_namespaces(
         &self,
         request: Request<v1::ListNamespacesRequest>,
     ) -> Result<Response<v1::ListNamespacesResponse>, Status> {
-        self.respond(self.fetch_namespaces(request.get_ref()).await)
+        self.gateway.respond(self.fetch_namespaces(request.get_ref()).await)
     }
 
     async fn create_topic(
@@ -99,14 +83,14 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::DescribeTopicRequest>,
     ) -> Result<Response<v1::DescribeTopicResponse>, Status> {
-        self.respond(self.fetch_topic(request.get_ref()).await)
+        self.gateway.respond(self.fetch_topic(request.get_ref()).await)
     }
 
     async fn list_topics(
         &self,
         request: Request<v1::ListTopicsRequest>,
     ) -> Result<Response<v1::ListTopicsResponse>, Status> {
-        self.respond(self.fetch_topics(request.get_ref()).await)
+        self.gateway.respond(self.fetch_topics(request.get_ref()).await)
     }
 
     async fn create_subscription(
@@ -116,8 +100,8 @@ impl Admin for AdminService {
         let (count, max) = (request.get_ref().bindings.len(), self.gateway.limits().machine.bindings_max);
         if count > max as usize {
             let name = &request.get_ref().subscription;
-            let text = format!("{count} bindings are given for subscription {name}; the limit is {max}");
-            return self.respond(Err(Refusal::new(Reason::LimitReached, text)));
+            let text = format!("subscription {name} would have {count} bindings; the limit is {max}");
+            return self.gateway.respond(Err(Refusal::new(Reason::LimitReached, text)));
         }
         self.change(request).await
     }
@@ -140,14 +124,14 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::DescribeSubscriptionRequest>,
     ) -> Result<Response<v1::DescribeSubscriptionResponse>, Status> {
-        self.respond(self.fetch_subscription(request.get_ref()).await)
+        self.gateway.respond(self.fetch_subscription(request.get_ref()).await)
     }
 
     async fn list_subscriptions(
         &self,
         request: Request<v1::ListSubscriptionsRequest>,
     ) -> Result<Response<v1::ListSubscriptionsResponse>, Status> {
-        self.respond(self.fetch_subscriptions(request.get_ref()).await)
+        self.gateway.respond(self.fetch_subscriptions(request.get_ref()).await)
     }
 
     async fn purge_subscription(
@@ -203,14 +187,14 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ListProducersRequest>,
     ) -> Result<Response<v1::ListProducersResponse>, Status> {
-        self.respond(self.fetch_producers(request.get_ref()).await)
+        self.gateway.respond(self.fetch_producers(request.get_ref()).await)
     }
 
     async fn describe_producer(
         &self,
         request: Request<v1::DescribeProducerRequest>,
     ) -> Result<Response<v1::DescribeProducerResponse>, Status> {
-        self.respond(self.fetch_producer(request.get_ref()).await)
+        self.gateway.respond(self.fetch_producer(request.get_ref()).await)
     }
 
     async fn delete_producer(

@@ -1,10 +1,15 @@
-//! Namespaces. Creating and deleting one takes several steps: of group 0, and of every shard.
+//! Creates, deletes and describes namespaces.
+//!
+//! Creating or deleting a namespace takes several operations: one in the system group (group 0) and one on each shard.
+//! The namespace's *revision* orders concurrent creates and deletes.
 
 use crate::data::gateway::Gateway;
-use crate::rpc::admin::view::{namespace_message, page};
-use crate::rpc::admin::{AdminService, unexpected};
-use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, System};
-use quorate_types::{GroupId, NamespaceId, NamespaceName, Reason, Refusal, ShardPlace, Shards};
+use crate::rpc::admin::AdminService;
+use crate::rpc::admin::convert::namespace_to_proto;
+use crate::rpc::admin::merge::page;
+use crate::rpc::unexpected_answer;
+use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, OpError, System};
+use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards};
 use quorate_wire as wire;
 use quorate_wire::v1;
 use tokio::time::Instant;
@@ -15,7 +20,7 @@ impl AdminService {
         r: &v1::DescribeNamespaceRequest,
     ) -> Result<v1::DescribeNamespaceResponse, Refusal> {
         let found = self.gateway.namespace(&r.namespace).await?;
-        let namespace = Some(namespace_message(found.name.as_str(), found.id, &found.groups));
+        let namespace = Some(namespace_to_proto(found.name.as_str(), found.id, &found.groups));
         Ok(v1::DescribeNamespaceResponse { namespace })
     }
 
@@ -23,15 +28,15 @@ impl AdminService {
         &self,
         r: &v1::ListNamespacesRequest,
     ) -> Result<v1::ListNamespacesResponse, Refusal> {
-        let group = self.gateway.current(GroupId::SYSTEM, self.deadline()).await?;
+        let group = self.gateway.current_replica(GroupId::SYSTEM, self.gateway.deadline()).await?;
         let message = |system: &System, n: &NamespaceView| v1::Namespace {
             restoring: system.is_restoring(n.id),
-            ..namespace_message(n.name.as_str(), n.id, &n.groups)
+            ..namespace_to_proto(n.name.as_str(), n.id, &n.groups)
         };
         let all = |s: &System| s.namespaces().iter().map(|n| message(s, n)).collect::<Vec<_>>();
         let messages = group.read(|machine| machine.system().map(all).unwrap_or_default());
-        let (namespaces, more) = page(messages.into_iter(), |n| &n.name, &r.after, r.limit);
-        Ok(v1::ListNamespacesResponse { namespaces, more })
+        let (namespaces, has_more) = page(messages.into_iter(), |n| &n.name, &r.after, r.limit);
+        Ok(v1::ListNamespacesResponse { namespaces, has_more })
     }
 
     /// Creates a namespace in group 0, then opens its shards.
@@ -41,19 +46,19 @@ impl AdminService {
     ) -> Result<v1::CreateNamespaceResponse, Refusal> {
         let namespace = wire::namespace(&r.namespace)?;
         let op = Op::CreateNamespace { namespace: namespace.clone(), shards: r.shards.max(1) };
-        let deadline = self.deadline();
+        let deadline = self.gateway.deadline();
         loop {
             let answer = self.gateway.call(GroupId::SYSTEM, op.clone(), deadline).await?;
             let Answer::NamespaceCreated { id, groups, revision } = answer else {
-                return Err(unexpected(&answer));
+                return Err(unexpected_answer(&answer));
             };
             match open_shards(&self.gateway, &groups, revision, deadline).await {
                 Ok(()) => {
-                    let namespace = Some(namespace_message(namespace.as_str(), id, &groups));
+                    let namespace = Some(namespace_to_proto(namespace.as_str(), id, &groups));
                     return Ok(v1::CreateNamespaceResponse { namespace });
                 }
-                // A concurrent delete closed the shards after this creation. Creating the namespace again raises its revision, which
-                // calls the delete off.
+                // A concurrent delete closed the shards after this creation. Creating the namespace again raises its
+                // revision, which aborts the delete.
                 Err(refusal) if refusal.reason == Reason::NamespaceChanged && Instant::now() < deadline => {}
                 Err(refusal) => return Err(refusal),
             }
@@ -71,53 +76,65 @@ impl AdminService {
     ) -> Result<v1::DeleteNamespaceResponse, Refusal> {
         let namespace = wire::namespace(&r.namespace)?;
         if namespace.as_str() == NamespaceName::DEFAULT {
-            let text = "namespace default is always there and cannot be deleted";
-            return Err(Refusal::new(Reason::NamespaceNotEmpty, text));
+            return Err(OpError::DefaultNamespace.into());
         }
-        let deadline = self.deadline();
-        let (view, restoring) = self.gateway.namespace_or_restored(&r.namespace).await?;
-        let NamespaceView { id, groups, revision, .. } = view;
+        let deadline = self.gateway.deadline();
+        let (view, restoring) = self.gateway.namespace_including_restoring(&r.namespace).await?;
+        let NamespaceView { id, revision, .. } = view;
         if restoring {
-            // Its shards need not be closed: nothing but the restore can put anything into them.
-            let op = Op::RestoreNamespace(Box::new(NamespaceRestore::GiveUp { id }));
+            // The shards need not be closed, because only the restore can write to them.
+            let op = Op::RestoreNamespace(Box::new(NamespaceRestore::Abort { id }));
             self.gateway.call(GroupId::SYSTEM, op, deadline).await?;
             return Ok(v1::DeleteNamespaceResponse {});
         }
-        for (before, group) in (0_usize..).zip(groups) {
-            let closed = self.gateway.call(group, Op::CloseShard { revision }, deadline).await;
-            let Err(refusal) = closed else { continue };
-            if before > 0 && refusal.reason == Reason::NamespaceNotEmpty {
-                self.reopen_namespace(&namespace, id).await;
-            }
-            let text = format!("namespace {namespace} is not deleted: {}", refusal.message);
-            return Err(Refusal::new(refusal.reason, text));
-        }
+        close_shards(&self.gateway, &view, deadline).await.map_err(|refusal| {
+            Refusal::new(refusal.reason, format!("cannot delete namespace {namespace}: {}", refusal.message))
+        })?;
         let op = Op::DeleteNamespace { namespace, id, revision };
         self.gateway.call(GroupId::SYSTEM, op, deadline).await?;
         Ok(v1::DeleteNamespaceResponse {})
     }
+}
 
-    /// Opens the shards again that a delete had closed before it found one that is not empty. If this fails, the namespace stays
-    /// closed in part, as after any delete that stops halfway.
-    async fn reopen_namespace(&self, namespace: &NamespaceName, id: NamespaceId) {
-        let deadline = self.deadline();
-        let kept = async {
-            let op = Op::KeepNamespace { namespace: namespace.clone(), id };
-            match self.gateway.call(GroupId::SYSTEM, op, deadline).await? {
-                Answer::NamespaceCreated { groups, revision, .. } => {
-                    open_shards(&self.gateway, &groups, revision, deadline).await
-                }
-                other => Err(unexpected(&other)),
-            }
-        };
-        if let Err(refusal) = kept.await {
-            tracing::warn!(%namespace, %refusal, "a namespace that was not deleted stays closed in part: create it again");
+/// Closes the shards of a namespace, so that it can be deleted or replaced by a restore.
+///
+/// # Errors
+/// `NAMESPACE_NOT_EMPTY` if a shard has topics or subscriptions. The shards that were already closed are then reopened.
+pub(crate) async fn close_shards(
+    gateway: &Gateway,
+    view: &NamespaceView,
+    deadline: Instant,
+) -> Result<(), Refusal> {
+    for (already_closed, group) in view.groups.iter().enumerate() {
+        let closed = gateway.call(*group, Op::CloseShard { revision: view.revision }, deadline).await;
+        let Err(refusal) = closed else { continue };
+        if already_closed > 0 && refusal.reason == Reason::NamespaceNotEmpty {
+            reopen_shards(gateway, view).await;
         }
+        return Err(refusal);
+    }
+    Ok(())
+}
+
+/// Undoes [`close_shards`]. If this fails, the namespace stays partly closed, as after any interrupted delete.
+pub(crate) async fn reopen_shards(gateway: &Gateway, view: &NamespaceView) {
+    let deadline = gateway.deadline();
+    let reopen = async {
+        let op = Op::CancelNamespaceDeletion { namespace: view.name.clone(), id: view.id };
+        match gateway.call(GroupId::SYSTEM, op, deadline).await? {
+            Answer::NamespaceCreated { groups, revision, .. } => {
+                open_shards(gateway, &groups, revision, deadline).await
+            }
+            other => Err(unexpected_answer(&other)),
+        }
+    };
+    if let Err(refusal) = Box::pin(reopen).await {
+        tracing::warn!(namespace = %view.name, %refusal, "a failed delete or restore left the namespace partly closed: create it again to reopen it");
     }
 }
 
-/// Opens the shards of a namespace at this revision, and tells each its number. They can be new, or closed by a delete. Waits until
-/// they serve, because the next call through any node must find them.
+/// Opens the shards of a namespace at this revision and assigns each its shard number. The shards may be new, or closed
+/// by a delete. Waits until they are serving, because the next call through any node must find them.
 pub(crate) async fn open_shards(
     gateway: &Gateway,
     groups: &[GroupId],

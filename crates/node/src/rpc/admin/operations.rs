@@ -1,9 +1,12 @@
 //! Translates change requests into operations of the state machine.
 
-use crate::rpc::admin::view::{config_of_subscription, config_of_topic, seek_of, selector_of, start_of};
-use crate::rpc::admin::{unexpected, update_mask};
+use crate::rpc::admin::parse::{
+    parse_seek, parse_selector, parse_start, parse_subscription_config, parse_topic_config,
+};
+use crate::rpc::admin::update_mask;
+use crate::rpc::unexpected_answer;
 use quorate_machine::{Answer, ConfigureMode, DeadLetterRange, Deletion, Op};
-use quorate_types::{Reason, Refusal};
+use quorate_types::Refusal;
 use quorate_wire::{self as wire, ChangeRequest, v1};
 
 /// A change request that this node can carry out.
@@ -16,10 +19,10 @@ pub(crate) trait ShardChange: ChangeRequest {
     /// `INVALID_ARGUMENT` if a field of the request is not valid.
     fn operations(&self, create_topics: bool) -> Result<Vec<Op>, Refusal>;
 
-    /// The response of a shard, from its answer to the last operation.
+    /// Builds a shard's response from its answer to the last operation.
     ///
     /// # Errors
-    /// `NOT_READY` if the leader runs a version that answers something else.
+    /// `NOT_READY` if the answer has an unexpected type, which means that the leader runs an incompatible version.
     fn response(_answer: &Answer) -> Result<Self::Response, Refusal> {
         Ok(Self::Response::default())
     }
@@ -27,7 +30,7 @@ pub(crate) trait ShardChange: ChangeRequest {
 
 impl ShardChange for v1::CreateTopicRequest {
     fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (topic, config) = (wire::topic(&self.topic)?, config_of_topic(self.config.clone())?);
+        let (topic, config) = (wire::topic(&self.topic)?, parse_topic_config(self.config.clone())?);
         Ok(vec![Op::CreateTopic { topic, config }])
     }
 }
@@ -75,15 +78,16 @@ impl ShardChange for v1::CreateSubscriptionRequest {
                 "a binding of subscription {subscription} names subscription {:?}",
                 binding.subscription
             );
-            return Err(Refusal::new(Reason::InvalidArgument, text));
+            return Err(Refusal::invalid(text));
         }
-        let config = config_of_subscription(self.config.clone())?;
+        let config = parse_subscription_config(self.config.clone())?;
         let create = Op::CreateSubscription { subscription, config, create_topic: create_topics };
         let mut operations = vec![create];
         for (index, binding) in self.bindings.iter().enumerate() {
             let has_same_topic = |other: &&v1::Binding| other.topic == binding.topic;
             let (before, rest) = self.bindings.split_at(index);
-            // Only the first binding of a topic can start in the past, so it brings the topic's other bindings with it.
+            // Only the first bind of a topic can start in the past, so it includes the selectors of the topic's other
+            // bindings.
             let bindings: Vec<&v1::Binding> = match before.iter().any(|other| has_same_topic(&other)) {
                 true => vec![binding],
                 false => rest.iter().filter(has_same_topic).collect(),
@@ -112,7 +116,7 @@ impl ShardChange for v1::PurgeSubscriptionRequest {
 
 impl ShardChange for v1::SeekSubscriptionRequest {
     fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, to) = (wire::subscription(&self.subscription)?, seek_of(self.to.as_ref())?);
+        let (subscription, to) = (wire::subscription(&self.subscription)?, parse_seek(self.to.as_ref())?);
         Ok(vec![Op::Seek { subscription, to }])
     }
 
@@ -123,28 +127,28 @@ impl ShardChange for v1::SeekSubscriptionRequest {
 
 impl ShardChange for v1::RedriveDeadLettersRequest {
     fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, letters) = (wire::subscription(&self.subscription)?, dead_letters(&self.letters));
+        let (subscription, ranges) = (wire::subscription(&self.subscription)?, dead_letters(&self.ranges));
         Ok(vec![match self.to_origin {
-            false => Op::Redrive { subscription, letters },
-            true => Op::RedriveToOrigin { subscription, positions: letters },
+            false => Op::Redrive { subscription, numbers: ranges },
+            true => Op::RedriveToOrigin { subscription, positions: ranges },
         }])
     }
 
     fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        let (messages, left) = dead_letters_done(answer)?;
-        Ok(v1::RedriveDeadLettersResponse { messages, left })
+        let (messages, remaining) = dead_letter_result(answer)?;
+        Ok(v1::RedriveDeadLettersResponse { messages, remaining })
     }
 }
 
 impl ShardChange for v1::DiscardDeadLettersRequest {
     fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, letters) = (wire::subscription(&self.subscription)?, dead_letters(&self.letters));
-        Ok(vec![Op::Discard { subscription, letters }])
+        let (subscription, ranges) = (wire::subscription(&self.subscription)?, dead_letters(&self.ranges));
+        Ok(vec![Op::Discard { subscription, numbers: ranges }])
     }
 
     fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        let (messages, left) = dead_letters_done(answer)?;
-        Ok(v1::DiscardDeadLettersResponse { messages, left })
+        let (messages, remaining) = dead_letter_result(answer)?;
+        Ok(v1::DiscardDeadLettersResponse { messages, remaining })
     }
 }
 
@@ -170,7 +174,7 @@ impl ShardChange for v1::CancelScheduledRequest {
     fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
         match *answer {
             Answer::Cancelled { subscriptions } => Ok(v1::CancelScheduledResponse { subscriptions }),
-            _ => Err(unexpected(answer)),
+            _ => Err(unexpected_answer(answer)),
         }
     }
 }
@@ -194,7 +198,7 @@ impl ShardChange for v1::UnbindRequest {
         let binding = self.binding.clone().unwrap_or_default();
         let (topic, subscription) =
             (wire::topic(&binding.topic)?, wire::subscription(&binding.subscription)?);
-        Ok(vec![Op::Unbind { topic, subscription, selector: selector_of(&binding)? }])
+        Ok(vec![Op::Unbind { topic, subscription, selector: parse_selector(&binding)? }])
     }
 }
 
@@ -225,8 +229,8 @@ fn bind(
     Ok(Op::Bind {
         topic: wire::topic(topic)?,
         subscription: wire::subscription(subscription)?,
-        selectors: bindings.iter().map(|binding| selector_of(binding)).collect::<Result<_, _>>()?,
-        start: start_of(start),
+        selectors: bindings.iter().map(|binding| parse_selector(binding)).collect::<Result<_, _>>()?,
+        start: parse_start(start),
         create_topic,
     })
 }
@@ -238,13 +242,13 @@ fn dead_letters(ranges: &[v1::DeadLetterRange]) -> Vec<DeadLetterRange> {
     ranges.iter().map(|range| DeadLetterRange { first: range.first, last: range.last }).collect()
 }
 
-fn dead_letters_done(answer: &Answer) -> Result<(u64, Option<v1::DeadLetterRange>), Refusal> {
+fn dead_letter_result(answer: &Answer) -> Result<(u64, Option<v1::DeadLetterRange>), Refusal> {
     match *answer {
-        Answer::DeadLetters { messages, left } => {
-            let left = left.map(|range| v1::DeadLetterRange { first: range.first, last: range.last });
+        Answer::DeadLetters { messages, remaining } => {
+            let left = remaining.map(|range| v1::DeadLetterRange { first: range.first, last: range.last });
             Ok((messages, left))
         }
-        _ => Err(unexpected(answer)),
+        _ => Err(unexpected_answer(answer)),
     }
 }
 
@@ -259,14 +263,14 @@ fn configure_mode(dry_run: bool, allow_deletion: bool) -> ConfigureMode {
 fn deletion(answer: &Answer) -> Result<v1::Deletion, Refusal> {
     match *answer {
         Answer::Configured(Deletion { messages, bytes }) => Ok(v1::Deletion { messages, bytes }),
-        _ => Err(unexpected(answer)),
+        _ => Err(unexpected_answer(answer)),
     }
 }
 
 fn purged_messages(answer: &Answer) -> Result<u64, Refusal> {
     match *answer {
         Answer::Purged { messages } => Ok(messages),
-        _ => Err(unexpected(answer)),
+        _ => Err(unexpected_answer(answer)),
     }
 }
 
@@ -274,9 +278,10 @@ fn purged_messages(answer: &Answer) -> Result<u64, Refusal> {
 mod tests {
     use super::*;
     use quorate_machine::Start;
+    use quorate_types::Reason;
 
     #[test]
-    fn each_binding_of_a_new_subscription_is_an_operation_and_the_first_of_a_topic_has_all_selectors() {
+    fn first_bind_of_each_topic_has_all_its_selectors() {
         let binding = |topic: &str, filter: &str| v1::Binding {
             topic: topic.to_owned(),
             filter: filter.to_owned(),

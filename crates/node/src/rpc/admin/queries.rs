@@ -1,14 +1,15 @@
-//! Queries about topics, subscriptions and producers: every shard is asked, and their responses are merged.
+//! Queries about topics, subscriptions and producers. Each query is sent to all relevant shards, and their responses
+//! are merged.
 
 use crate::auth::AsNode;
-use crate::data::gateway::ShardAt;
+use crate::data::gateway::ShardLocation;
 use crate::rpc::admin::AdminService;
-use crate::rpc::admin::merge;
-use crate::rpc::admin::view::{
-    page, producer_message, subscription_details, subscription_message, topic_details, topic_message,
+use crate::rpc::admin::convert::{
+    producer_to_proto, subscription_details, subscription_to_proto, topic_details, topic_to_proto,
 };
+use crate::rpc::admin::merge::{self, page};
 use futures::future::join_all;
-use quorate_machine::{Machine, Shard};
+use quorate_machine::{Machine, OpError, Shard};
 use quorate_types::{GroupId, Reason, Refusal, TopicName};
 use quorate_wire::v1::admin_client::AdminClient;
 use quorate_wire::{self as wire, PEER_BYTES_MAX, refusal_of, v1};
@@ -17,29 +18,27 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// The response of a shard, or its refusal.
-type ShardResult<R> = Result<(ShardAt, R), Refusal>;
+type ShardResult<R> = Result<(ShardLocation, R), Refusal>;
 
 impl AdminService {
     pub(crate) async fn fetch_topics(
         &self,
         r: &v1::ListTopicsRequest,
     ) -> Result<v1::ListTopicsResponse, Refusal> {
-        let here = |at: ShardAt, machine: &Machine| {
+        let local = |at: ShardLocation, machine: &Machine| {
             let topics = shard_of(at, machine)?.topics();
-            let messages = topics.iter().map(|topic| topic_message(at.group, topic));
-            let (topics, more) = page(messages, |topic| &topic.name, &r.after, r.limit);
-            Ok(v1::ListTopicsResponse { topics, more })
+            let messages = topics.iter().map(|topic| topic_to_proto(at.group, topic));
+            let (topics, has_more) = page(messages, |topic| &topic.name, &r.after, r.limit);
+            Ok(v1::ListTopicsResponse { topics, has_more })
         };
-        let elsewhere = |mut admin: NodeAdmin, shard| async move {
+        let remote = |mut admin: RemoteAdmin, shard| async move {
             admin.list_topics(v1::ListTopicsRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
-        let pages = self.ask(shards, r.shard, here, elsewhere).await.into_iter().map(|page| {
-            page.map(|(at, page)| (page.topics.into_iter().map(|topic| (at, topic)).collect(), page.more))
-        });
-        let pages = pages.collect::<Result<_, _>>()?;
-        let (topics, more) = merge::pages(pages, |(_, topic): &(_, v1::Topic)| topic.name.clone(), r.limit);
-        Ok(v1::ListTopicsResponse { topics: topics.into_iter().map(merge::topic).collect(), more })
+        let pages = self.query_shards(shards, r.shard, local, remote).await;
+        let (topics, has_more) =
+            merge_pages(pages, |p| (p.topics, p.has_more), |topic| &topic.name, r.limit)?;
+        Ok(v1::ListTopicsResponse { topics: topics.into_iter().map(merge::topic).collect(), has_more })
     }
 
     pub(crate) async fn fetch_topic(
@@ -47,47 +46,44 @@ impl AdminService {
         r: &v1::DescribeTopicRequest,
     ) -> Result<v1::DescribeTopicResponse, Refusal> {
         let name = wire::topic(&r.topic)?;
-        let here = |at: ShardAt, machine: &Machine| {
-            let view = shard_of(at, machine)?.topic(&name).ok_or_else(|| {
-                Refusal::new(Reason::TopicNotFound, format!("there is no topic {name}: create it first"))
-            })?;
+        let local = |at: ShardLocation, machine: &Machine| {
+            let view = shard_of(at, machine)?
+                .topic(&name)
+                .ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
             Ok(topic_details(at.group, &view))
         };
-        let elsewhere = |mut admin: NodeAdmin, shard| async move {
+        let remote = |mut admin: RemoteAdmin, shard| async move {
             admin.describe_topic(v1::DescribeTopicRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards_of_topic(&r.namespace, r.shard, &name).await?;
-        let found = existing(self.ask(shards, r.shard, here, elsewhere).await, Reason::TopicNotFound)?;
-        // The bindings are the same on all shards. They are taken from the home shard, which comes first.
-        let (mut whole, mut parts) = (None, Vec::new());
+        let found = existing(self.query_shards(shards, r.shard, local, remote).await, Reason::TopicNotFound)?;
+        // The bindings are the same on all shards. Take them from the home shard, which is first.
+        let (mut merged, mut parts) = (None, Vec::new());
         for (at, mut part) in found {
             parts.push((at, part.topic.take().unwrap_or_default()));
-            whole.get_or_insert(part);
+            merged.get_or_insert(part);
         }
-        Ok(v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..whole.unwrap_or_default() })
+        Ok(v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..merged.unwrap_or_default() })
     }
 
     pub(crate) async fn fetch_subscriptions(
         &self,
         r: &v1::ListSubscriptionsRequest,
     ) -> Result<v1::ListSubscriptionsResponse, Refusal> {
-        let here = |at: ShardAt, machine: &Machine| {
+        let local = |at: ShardLocation, machine: &Machine| {
             let subscriptions = shard_of(at, machine)?.subscriptions();
-            let messages = subscriptions.iter().map(|s| subscription_message(at.group, s));
-            let (subscriptions, more) = page(messages, |s| &s.name, &r.after, r.limit);
-            Ok(v1::ListSubscriptionsResponse { subscriptions, more })
+            let messages = subscriptions.iter().map(|s| subscription_to_proto(at.group, s));
+            let (subscriptions, has_more) = page(messages, |s| &s.name, &r.after, r.limit);
+            Ok(v1::ListSubscriptionsResponse { subscriptions, has_more })
         };
-        let elsewhere = |mut admin: NodeAdmin, shard| async move {
+        let remote = |mut admin: RemoteAdmin, shard| async move {
             admin.list_subscriptions(v1::ListSubscriptionsRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
-        let pages = self.ask(shards, r.shard, here, elsewhere).await.into_iter().map(|page| {
-            page.map(|(at, page)| (page.subscriptions.into_iter().map(|s| (at, s)).collect(), page.more))
-        });
-        let pages = pages.collect::<Result<_, _>>()?;
-        let (parts, more) = merge::pages(pages, |(_, s): &(_, v1::Subscription)| s.name.clone(), r.limit);
+        let pages = self.query_shards(shards, r.shard, local, remote).await;
+        let (parts, has_more) = merge_pages(pages, |p| (p.subscriptions, p.has_more), |s| &s.name, r.limit)?;
         let subscriptions = parts.into_iter().map(merge::subscription).collect();
-        Ok(v1::ListSubscriptionsResponse { subscriptions, more })
+        Ok(v1::ListSubscriptionsResponse { subscriptions, has_more })
     }
 
     pub(crate) async fn fetch_subscription(
@@ -95,20 +91,18 @@ impl AdminService {
         r: &v1::DescribeSubscriptionRequest,
     ) -> Result<v1::DescribeSubscriptionResponse, Refusal> {
         let name = wire::subscription(&r.subscription)?;
-        let here = |at: ShardAt, machine: &Machine| {
+        let local = |at: ShardLocation, machine: &Machine| {
             let shard = shard_of(at, machine)?;
-            let view = shard.subscription(&name).ok_or_else(|| {
-                let text = format!("there is no subscription {name}: create it first");
-                Refusal::new(Reason::SubscriptionNotFound, text)
-            })?;
-            Ok(subscription_details(at, &view, &shard.consumers_at(&name)))
+            let view =
+                shard.subscription(&name).ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
+            Ok(subscription_details(at, &view, &shard.consumers_of_subscription(&name)))
         };
-        let elsewhere = |mut admin: NodeAdmin, shard| async move {
+        let remote = |mut admin: RemoteAdmin, shard| async move {
             admin.describe_subscription(v1::DescribeSubscriptionRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
-        let responses = self.ask(shards, r.shard, here, elsewhere).await;
-        // A change that stopped halfway leaves a subscription on some of the shards.
+        let responses = self.query_shards(shards, r.shard, local, remote).await;
+        // After an interrupted change, a subscription may exist on only some of the shards.
         Ok(merge::subscription_details(existing(responses, Reason::SubscriptionNotFound)?))
     }
 
@@ -116,20 +110,19 @@ impl AdminService {
         &self,
         r: &v1::ListProducersRequest,
     ) -> Result<v1::ListProducersResponse, Refusal> {
-        let here = |at, machine: &Machine| {
-            let messages = machine.producers().map(|producer| producer_message(at, &producer));
-            let (producers, more) = page(messages, |producer| &producer.name, &r.after, r.limit);
-            Ok(v1::ListProducersResponse { producers, more })
+        let local = |at, machine: &Machine| {
+            let messages = machine.producers().map(|producer| producer_to_proto(at, &producer));
+            let (producers, has_more) = page(messages, |producer| &producer.name, &r.after, r.limit);
+            Ok(v1::ListProducersResponse { producers, has_more })
         };
-        let elsewhere = |mut admin: NodeAdmin, shard| async move {
+        let remote = |mut admin: RemoteAdmin, shard| async move {
             admin.list_producers(v1::ListProducersRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
-        let pages = self.ask(shards, r.shard, here, elsewhere).await.into_iter();
-        let pages = pages.map(|page| page.map(|(_, page)| (page.producers, page.more)));
-        let pages = pages.collect::<Result<_, _>>()?;
-        let (producers, more) = merge::pages(pages, |p: &v1::Producer| p.name.clone(), r.limit);
-        Ok(v1::ListProducersResponse { producers: producers.into_iter().flatten().collect(), more })
+        let pages = self.query_shards(shards, r.shard, local, remote).await;
+        let (parts, has_more) = merge_pages(pages, |p| (p.producers, p.has_more), |p| &p.name, r.limit)?;
+        let producers = parts.into_iter().flatten().map(|(_, producer)| producer).collect();
+        Ok(v1::ListProducersResponse { producers, has_more })
     }
 
     pub(crate) async fn fetch_producer(
@@ -137,33 +130,29 @@ impl AdminService {
         r: &v1::DescribeProducerRequest,
     ) -> Result<v1::DescribeProducerResponse, Refusal> {
         let name = wire::producer(&r.producer)?;
-        let here = |at, machine: &Machine| {
-            let view = machine.producer(&name).ok_or_else(|| {
-                let text =
-                    format!("there is no producer {name}: it was never opened, expired or was deleted");
-                Refusal::new(Reason::ProducerNotFound, text)
-            })?;
-            Ok(v1::DescribeProducerResponse { producer: Some(producer_message(at, &view)) })
+        let local = |at, machine: &Machine| {
+            let view = machine.producer(&name).ok_or_else(|| OpError::ProducerNotFound(name.clone()))?;
+            Ok(v1::DescribeProducerResponse { producer: Some(producer_to_proto(at, &view)) })
         };
-        let elsewhere = |mut admin: NodeAdmin, shard| async move {
+        let remote = |mut admin: RemoteAdmin, shard| async move {
             admin.describe_producer(v1::DescribeProducerRequest { shard, ..r.clone() }).await
         };
         let shards = self.shards(&r.namespace, r.shard).await?;
-        let found = existing(self.ask(shards, r.shard, here, elsewhere).await, Reason::ProducerNotFound)?;
+        let found =
+            existing(self.query_shards(shards, r.shard, local, remote).await, Reason::ProducerNotFound)?;
         if let [(one, _), (other, _), ..] = &found[..] {
             let (one, other) = (one.place.shard, other.place.shard);
-            let text =
-                format!("there is a producer {name} on shard {one}, and one on shard {other}: name one");
+            let text = format!("producer {name} exists on both shard {one} and shard {other}: name a shard");
             return Err(Refusal::new(Reason::WrongShard, text));
         }
         Ok(found.into_iter().next().map(|(_, response)| response).unwrap_or_default())
     }
 
     /// The shard that a request names, or all shards of the namespace.
-    async fn shards(&self, namespace: &str, named: Option<u32>) -> Result<Vec<ShardAt>, Refusal> {
+    async fn shards(&self, namespace: &str, named: Option<u32>) -> Result<Vec<ShardLocation>, Refusal> {
         let all = self.gateway.shards(namespace).await?;
         match named {
-            Some(shard) => Ok(vec![all.at(shard)?]),
+            Some(shard) => Ok(vec![all.by_number(shard)?]),
             None => Ok(all.all().collect()),
         }
     }
@@ -174,10 +163,10 @@ impl AdminService {
         namespace: &str,
         named: Option<u32>,
         topic: &TopicName,
-    ) -> Result<Vec<ShardAt>, Refusal> {
+    ) -> Result<Vec<ShardLocation>, Refusal> {
         let all = self.gateway.shards(namespace).await?;
-        if named.is_some() || !all.shards().are_several() {
-            return Ok(vec![all.one(named)?]);
+        if named.is_some() || !all.shards().is_sharded() {
+            return Ok(vec![all.given_or_only(named)?]);
         }
         let mut shards = all.home_first(topic);
         if self.is_spread(&all, topic.as_str()).await? != Some(true) {
@@ -186,30 +175,34 @@ impl AdminService {
         Ok(shards)
     }
 
-    /// Asks shards at the same time and returns their responses in the order of `shards`. Each response includes every change that
-    /// was confirmed before the call.
+    /// Queries the shards concurrently and returns their responses in the order of `shards`. Each response reflects
+    /// every change that was confirmed before the call.
     ///
-    /// `here` reads a replica on this node. `elsewhere` sends the request to a node that has the shard, which the request then has to
-    /// name. A request that names a shard already (`named`) is never sent on: nodes that disagree about where the shard is would send
-    /// it to each other without end.
-    async fn ask<R, F>(
+    /// `local` reads a replica on this node. `remote` sends the request, with the shard number set, to a node that has
+    /// a replica. A request that already names a shard (`named`) is never forwarded: nodes that disagree about the
+    /// shard's placement would forward it to each other forever.
+    async fn query_shards<R, F>(
         &self,
-        shards: Vec<ShardAt>,
+        shards: Vec<ShardLocation>,
         named: Option<u32>,
-        here: impl Fn(ShardAt, &Machine) -> Result<R, Refusal>,
-        elsewhere: impl Fn(NodeAdmin, Option<u32>) -> F,
+        local: impl Fn(ShardLocation, &Machine) -> Result<R, Refusal>,
+        remote: impl Fn(RemoteAdmin, Option<u32>) -> F,
     ) -> Vec<ShardResult<R>>
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        let deadline = self.deadline();
-        let (here, elsewhere) = (&here, &elsewhere);
+        let deadline = self.gateway.deadline();
+        let (local, remote) = (&local, &remote);
         let responses = shards.into_iter().map(|at| async move {
-            let node = if named.is_none() { self.node_with(at.group)? } else { None };
+            let node = if named.is_none() { self.remote_client_for(at.group)? } else { None };
             let response = match node {
-                None => self.gateway.current(at.group, deadline).await?.read(|machine| here(at, machine))?,
+                None => self
+                    .gateway
+                    .current_replica(at.group, deadline)
+                    .await?
+                    .read(|machine| local(at, machine))?,
                 Some(node) => {
-                    let response = elsewhere(node, Some(at.place.shard)).await;
+                    let response = remote(node, Some(at.place.shard)).await;
                     response.map_err(|status| refusal_of(&status))?.into_inner()
                 }
             };
@@ -218,27 +211,50 @@ impl AdminService {
         join_all(responses).await
     }
 
-    /// A client of a node that has a replica of the group; `None` if this node has one.
-    fn node_with(&self, group: GroupId) -> Result<Option<NodeAdmin>, Refusal> {
-        let Some(node) = self.gateway.nearest(&[group]) else { return Ok(None) };
+    /// A client for a node that has a replica of the group. `None` if this node has one.
+    fn remote_client_for(&self, group: GroupId) -> Result<Option<RemoteAdmin>, Refusal> {
+        let Some(node) = self.gateway.node_with_replicas(&[group]) else { return Ok(None) };
         let channel = self.gateway.channel(&node.peer_address)?;
         Ok(Some(AdminClient::with_interceptor(channel, AsNode).max_decoding_message_size(PEER_BYTES_MAX)))
     }
 }
 
-/// The admin service of another node.
-type NodeAdmin = AdminClient<InterceptedService<Channel, AsNode>>;
+/// A client for the admin service of another node.
+type RemoteAdmin = AdminClient<InterceptedService<Channel, AsNode>>;
 
-fn shard_of(at: ShardAt, machine: &Machine) -> Result<&Shard, Refusal> {
-    let no_shard = || Refusal::new(Reason::InvalidArgument, format!("group {} has no topics", at.group));
+fn shard_of(at: ShardLocation, machine: &Machine) -> Result<&Shard, Refusal> {
+    let no_shard = || Refusal::invalid(format!("group {} has no topics", at.group));
     machine.shard().ok_or_else(no_shard)
 }
 
-/// Leaves out shards that refused for the reason `not_found`.
+/// The items that have one name, each with its shard.
+type ItemsOfName<T> = Vec<(ShardLocation, T)>;
+
+/// Merges the shards' pages of a listing with [`merge::pages`]. `split` returns the items of a response and whether
+/// more follow.
+fn merge_pages<R, T>(
+    responses: Vec<ShardResult<R>>,
+    split: impl Fn(R) -> (Vec<T>, bool),
+    name: impl Fn(&T) -> &str,
+    limit: u32,
+) -> Result<(Vec<ItemsOfName<T>>, bool), Refusal> {
+    let mut pages = Vec::new();
+    for response in responses {
+        let (at, response) = response?;
+        let (items, has_more) = split(response);
+        pages.push((items.into_iter().map(|item| (at, item)).collect(), has_more));
+    }
+    Ok(merge::pages(pages, |(_, item): &(ShardLocation, T)| name(item).to_owned(), limit))
+}
+
+/// Drops the shards that refused with the reason `not_found`.
 ///
 /// # Errors
-/// Any other refusal; and `not_found` if all shards refused for it.
-fn existing<R>(responses: Vec<ShardResult<R>>, not_found: Reason) -> Result<Vec<(ShardAt, R)>, Refusal> {
+/// Any other refusal, or `not_found` if every shard refused with it.
+fn existing<R>(
+    responses: Vec<ShardResult<R>>,
+    not_found: Reason,
+) -> Result<Vec<(ShardLocation, R)>, Refusal> {
     let (mut found, mut missing) = (Vec::new(), None);
     for response in responses {
         match response {

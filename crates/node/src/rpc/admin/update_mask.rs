@@ -1,18 +1,21 @@
-//! Selects the settings that a request changes, by its field mask. The rules are those of Google's AIP-134.
+//! Selects the settings that a request changes, by its field mask. The rules follow Google's AIP-134.
 
-use crate::rpc::admin::view::{config_of_subscription, config_of_topic};
+use crate::rpc::admin::parse::{parse_subscription_config, parse_topic_config};
 use quorate_machine::{SubscriptionSetting, TopicSetting};
-use quorate_types::{Reason, Refusal};
+use quorate_types::Refusal;
 use quorate_wire::v1;
 
 /// A field's path, whether the request sets the field, and its value. Fields that cannot be changed have no value.
 type Field<S> = (&'static str, bool, Option<S>);
 
+/// The topic settings that the request changes.
+///
 /// # Errors
 /// `INVALID_ARGUMENT` if a field does not exist, cannot be changed or has an invalid value.
 pub(super) fn topic_settings(request: &v1::ConfigureTopicRequest) -> Result<Vec<TopicSetting>, Refusal> {
     use TopicSetting as S;
-    let (given, new) = (request.config.clone().unwrap_or_default(), config_of_topic(request.config.clone())?);
+    let (given, new) =
+        (request.config.clone().unwrap_or_default(), parse_topic_config(request.config.clone())?);
     let fields = vec![
         ("retention_ms", given.retention_ms.is_some(), Some(S::RetentionAge(new.retention_age))),
         ("retention_bytes", given.retention_bytes.is_some(), Some(S::RetentionBytes(new.retention_bytes))),
@@ -29,6 +32,8 @@ pub(super) fn topic_settings(request: &v1::ConfigureTopicRequest) -> Result<Vec<
     select(fields, request.update_mask.as_ref())
 }
 
+/// The subscription settings that the request changes.
+///
 /// # Errors
 /// `INVALID_ARGUMENT` if a field does not exist, cannot be changed or has an invalid value.
 pub(super) fn subscription_settings(
@@ -36,7 +41,7 @@ pub(super) fn subscription_settings(
 ) -> Result<Vec<SubscriptionSetting>, Refusal> {
     use SubscriptionSetting as S;
     let (given, new) =
-        (request.config.clone().unwrap_or_default(), config_of_subscription(request.config.clone())?);
+        (request.config.clone().unwrap_or_default(), parse_subscription_config(request.config.clone())?);
     let (dead, backlog) = (given.dead_letters.unwrap_or_default(), given.backlog.unwrap_or_default());
     let fields = vec![
         ("lease_timeout_ms", given.lease_timeout_ms > 0, Some(S::LeaseTimeout(new.lease_timeout))),
@@ -77,13 +82,12 @@ pub(super) fn subscription_settings(
 }
 
 fn select<S>(fields: Vec<Field<S>>, mask: Option<&v1::FieldMask>) -> Result<Vec<S>, Refusal> {
-    let invalid = |text: String| Refusal::new(Reason::InvalidArgument, text);
     let paths = mask.map_or(&[][..], |mask| &mask.paths);
     let covers = |path: &str, field: &str| field == path || field.split('.').next() == Some(path);
     if let Some(unknown) = paths.iter().find(|path| !fields.iter().any(|(field, ..)| covers(path, field))) {
         let known: Vec<&str> =
             fields.iter().filter(|(.., value)| value.is_some()).map(|(field, ..)| *field).collect();
-        return Err(invalid(format!(
+        return Err(Refusal::invalid(format!(
             "the update mask names the unknown setting \"{unknown:.64}\": choose from {}",
             known.join(", ")
         )));
@@ -94,7 +98,7 @@ fn select<S>(fields: Vec<Field<S>>, mask: Option<&v1::FieldMask>) -> Result<Vec<
     };
     let value = |(field, _, value): Field<S>| {
         value.ok_or_else(|| {
-            invalid(format!("the setting {field} cannot be changed after creation: leave it out"))
+            Refusal::invalid(format!("the setting {field} cannot be changed after creation: omit it"))
         })
     };
     fields.into_iter().filter(is_selected).map(value).collect()
@@ -104,6 +108,7 @@ fn select<S>(fields: Vec<Field<S>>, mask: Option<&v1::FieldMask>) -> Result<Vec<
 mod tests {
     use super::*;
     use SubscriptionSetting::{BacklogBytesMax, BacklogMessagesMax, MaxAttempts, WhenFull};
+    use quorate_types::Reason;
 
     fn selected(paths: &[&str]) -> Result<Vec<SubscriptionSetting>, Reason> {
         let request = v1::ConfigureSubscriptionRequest {

@@ -1,4 +1,7 @@
-//! `quorate.v1.Backup`: copies of shards on their way out. What comes in is in [`crate::rpc::backup::restore`].
+//! `quorate.v1.Backup`: streams the backup of a shard to a client. Restoring is in [`crate::rpc::backup::restore`].
+//!
+//! A backup is a sequence of *parts*: a head, rows of state, log entries with their payloads, the remaining rows, and
+//! an end part with a hash of the content.
 
 pub(super) mod parts;
 mod restore;
@@ -7,127 +10,130 @@ use crate::data::delivery::lost_message;
 use crate::data::gateway::Gateway;
 use crate::rpc::backup::parts::{end_part, entries_parts, head_part, rows_parts};
 use futures::stream::BoxStream;
-use quorate_consensus::{Frozen, Group};
-use quorate_machine::{ShardCopy, SourceEntry, entry};
+use quorate_consensus::{FrozenState, Group};
+use quorate_machine::{ShardBackup, SourceEntry, entry};
 use quorate_types::{Reason, Refusal};
-use quorate_wire::v1::{self, backup_server::Backup, copy_part::Part};
+use quorate_wire::v1::{self, backup_part::Part, backup_server::Backup};
 use std::collections::VecDeque;
 use tonic::{Request, Response, Status};
 
-/// Entries whose payloads are gathered before a part is sent: small ones lie together in a part.
-const ENTRIES_AT_A_TIME: usize = 256;
-/// …and their bytes.
-const GATHERED_BYTES: usize = 1 << 20;
+/// Maximum number of log entries that are read before parts are sent. Reading several lets small entries share a part.
+const BATCH_ENTRIES_MAX: usize = 256;
+/// No further entry is read for a batch once its payloads reach this size.
+const BATCH_BYTES: usize = 1 << 20;
 
-/// The service.
+/// Implements `quorate.v1.Backup`.
 #[derive(Clone)]
 pub(crate) struct BackupService {
     gateway: Gateway,
 }
 
 impl BackupService {
-    /// Copies the replicas of this gateway's node.
+    /// Creates a service that backs up the replicas on the gateway's node.
     pub(crate) fn new(gateway: Gateway) -> Self {
         Self { gateway }
     }
 
-    pub(crate) fn gateway(&self) -> &Gateway {
-        &self.gateway
-    }
-
-    async fn begin(&self, request: v1::CopyRequest) -> Result<Copying, Refusal> {
+    async fn begin(&self, request: v1::ExportShardRequest) -> Result<BackupStream, Refusal> {
         let at = self.gateway.shard(&request.namespace, Some(request.shard)).await?;
-        let running = self.gateway.serving(at.group)?;
+        let running = self.gateway.serving_group(at.group)?;
         if !request.from_replica {
-            self.gateway.current(at.group, self.gateway.deadline()).await?;
+            self.gateway.current_replica(at.group, self.gateway.deadline()).await?;
         }
-        let frozen = running.group.freeze().await;
-        let frozen = frozen.map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))?;
-        let machine = frozen.machine().map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))?;
-        let copy = machine.into_copy().ok_or_else(|| {
-            Refusal::new(Reason::NotReady, "the shard has not begun yet, or is being restored: try again")
+        let frozen = running.group.freeze().await.map_err(storage_failed)?;
+        let machine = frozen.machine().map_err(storage_failed)?;
+        let copy = machine.into_backup().ok_or_else(|| {
+            Refusal::new(Reason::NotReady, "the shard is not open yet, or is being restored: try again")
         })?;
-        tracing::info!(group = %at.group, at = %copy.at, content = %copy.hash, "a copy is taken");
-        Ok(Copying::new(self.gateway.clone(), running.group, frozen, copy))
+        tracing::info!(group = %at.group, at = %copy.at, content = %copy.hash, "started a backup");
+        Ok(BackupStream::new(self.gateway.clone(), running.group, frozen, copy))
     }
 }
 
-/// A copy on its way out.
-struct Copying {
+/// The state of a backup that is being streamed to a client.
+struct BackupStream {
     gateway: Gateway,
     group: Group,
-    /// Keeps the payloads.
-    _frozen: Frozen,
+    /// Prevents the payloads from being deleted while the backup runs.
+    _frozen: FrozenState,
     parts: VecDeque<Part>,
     entries: VecDeque<SourceEntry>,
-    /// What comes after the entries.
-    last: VecDeque<Part>,
+    /// The parts that are sent after the entries.
+    trailing_parts: VecDeque<Part>,
 }
 
-impl Copying {
-    fn new(gateway: Gateway, group: Group, frozen: Frozen, copy: ShardCopy) -> Self {
+impl BackupStream {
+    fn new(gateway: Gateway, group: Group, frozen: FrozenState, copy: ShardBackup) -> Self {
         let mut parts = VecDeque::from([head_part(&copy)]);
         parts.extend(rows_parts(copy.rows));
-        let mut last: VecDeque<Part> = rows_parts(copy.last).collect();
-        last.push_back(end_part(copy.hash));
-        Self { gateway, group, _frozen: frozen, parts, entries: copy.entries.into(), last }
+        let mut trailing_parts: VecDeque<Part> = rows_parts(copy.trailing_rows).collect();
+        trailing_parts.push_back(end_part(copy.hash));
+        Self { gateway, group, _frozen: frozen, parts, entries: copy.entries.into(), trailing_parts }
     }
 
-    /// The next part; `None` at the end.
-    async fn next(&mut self) -> Result<Option<v1::CopyPart>, Refusal> {
+    /// Returns the next part, or `None` when the backup is complete.
+    async fn next(&mut self) -> Result<Option<v1::BackupPart>, Refusal> {
         if self.gateway.is_draining() {
             return Err(Refusal::new(
                 Reason::Unavailable,
-                "the node is stopping: begin again with another one",
+                "the node is stopping: restart the backup on another node",
             ));
         }
         if self.parts.is_empty() && !self.entries.is_empty() {
-            self.parts = self.gather().await?;
+            self.parts = self.read_entries().await?;
         }
-        let part = self.parts.pop_front().or_else(|| self.last.pop_front());
-        Ok(part.map(|part| v1::CopyPart { part: Some(part) }))
+        let part = self.parts.pop_front().or_else(|| self.trailing_parts.pop_front());
+        Ok(part.map(|part| v1::BackupPart { part: Some(part) }))
     }
 
-    async fn gather(&mut self) -> Result<VecDeque<Part>, Refusal> {
-        let (mut cut, mut bytes) = (Vec::new(), 0);
-        for _ in 0..ENTRIES_AT_A_TIME {
-            if bytes >= GATHERED_BYTES {
+    async fn read_entries(&mut self) -> Result<VecDeque<Part>, Refusal> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for _ in 0..BATCH_ENTRIES_MAX {
+            if bytes >= BATCH_BYTES {
                 break;
             }
             let Some(source) = self.entries.pop_front() else { break };
             let index = source.index();
-            let read = self.group.entry(index).await;
-            let read = read.map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))?;
-            // The replica got a snapshot meanwhile, or the copy took longer than blocks are kept for it.
+            let read = self.group.entry(index).await.map_err(storage_failed)?;
+            // The replica installed a snapshot since the backup began, or the backup outlasted the retention of its
+            // blocks.
             let gone = || {
-                let text = format!("the payloads of entry {index} are gone here: begin again");
+                let text =
+                    format!("the payloads of entry {index} are no longer on this node: restart the backup");
                 Refusal::new(Reason::Unavailable, text)
             };
             let payloads = read.and_then(|bytes| entry::block_of(&bytes)).ok_or_else(gone)?;
             let parts = if quorate_machine::block::is_lost(&payloads) {
-                source.cut_lost(&lost_message())
+                source.extract_lost(&lost_message())
             } else {
-                source.cut(&payloads).map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))?
+                source.extract(&payloads).map_err(storage_failed)?
             };
             bytes += parts.iter().map(|part| part.payload.len()).sum::<usize>();
-            cut.extend(parts);
+            batch.extend(parts);
         }
-        Ok(entries_parts(cut).collect())
+        Ok(entries_parts(batch).collect())
     }
+}
+
+fn storage_failed(error: impl std::fmt::Display) -> Refusal {
+    Refusal::new(Reason::StorageFailed, error.to_string())
 }
 
 #[tonic::async_trait]
 impl Backup for BackupService {
-    type CopyStream = BoxStream<'static, Result<v1::CopyPart, Status>>;
+    type ExportShardStream = BoxStream<'static, Result<v1::BackupPart, Status>>;
 
-    async fn copy(&self, request: Request<v1::CopyRequest>) -> Result<Response<Self::CopyStream>, Status> {
-        let copying = self.begin(request.into_inner()).await.map_err(|r| self.gateway.status(&r))?;
-        let parts = futures::stream::unfold(Some(copying), |copying| async move {
-            let mut copying = copying?;
-            match copying.next().await {
-                Ok(part) => part.map(|part| (Ok(part), Some(copying))),
+    async fn export_shard(
+        &self,
+        request: Request<v1::ExportShardRequest>,
+    ) -> Result<Response<Self::ExportShardStream>, Status> {
+        let backup = self.begin(request.into_inner()).await.map_err(|r| self.gateway.status(&r))?;
+        let parts = futures::stream::unfold(Some(backup), |backup| async move {
+            let mut backup = backup?;
+            match backup.next().await {
+                Ok(part) => part.map(|part| (Ok(part), Some(backup))),
                 Err(refusal) => {
-                    let status = copying.gateway.status(&refusal);
+                    let status = backup.gateway.status(&refusal);
                     Some((Err(status), None))
                 }
             }
@@ -139,23 +145,20 @@ impl Backup for BackupService {
         &self,
         request: Request<v1::BeginRestoreRequest>,
     ) -> Result<Response<v1::BeginRestoreResponse>, Status> {
-        let done = self.begin_restore_checked(request.into_inner()).await;
-        done.map(Response::new).map_err(|r| self.gateway.status(&r))
+        self.gateway.respond(self.handle_begin_restore(request.into_inner()).await)
     }
 
-    async fn put_part(
+    async fn restore_part(
         &self,
-        request: Request<v1::PutPartRequest>,
-    ) -> Result<Response<v1::PutPartResponse>, Status> {
-        let done = self.put_part_checked(request.into_inner()).await;
-        done.map(Response::new).map_err(|r| self.gateway.status(&r))
+        request: Request<v1::RestorePartRequest>,
+    ) -> Result<Response<v1::RestorePartResponse>, Status> {
+        self.gateway.respond(self.handle_restore_part(request.into_inner()).await)
     }
 
     async fn end_restore(
         &self,
         request: Request<v1::EndRestoreRequest>,
     ) -> Result<Response<v1::EndRestoreResponse>, Status> {
-        let done = self.end_restore_checked(request.into_inner()).await;
-        done.map(Response::new).map_err(|r| self.gateway.status(&r))
+        self.gateway.respond(self.handle_end_restore(request.into_inner()).await)
     }
 }

@@ -1,20 +1,24 @@
-//! Parts of a copy as they go over the network and lie in a file, and the steps that restore them.
+//! Converts a shard's backup to *parts*, the protobuf messages in which it is sent and stored in a file, and converts
+//! parts back to restore steps.
 
 use bytes::Bytes;
 use quorate_machine::{
-    ContentHash, CopiedEntry, CopiedRow, CopyHead, CutEntry, RestoreStep, RestoreToken, ShardCopy,
+    ContentHash, EncodedRow, ExtractedEntry, RestoreEntry, RestoreStep, RestoreToken, ShardBackup,
+    ShardHeader,
 };
-use quorate_types::{Millis, Parts, Reason, Refusal, Rope, ShardPlace, Shards};
-use quorate_wire::v1::{self, copy_part::Part};
+use quorate_types::{Millis, Parts, Refusal, Rope, ShardPlace, Shards};
+use quorate_wire::v1::{self, backup_part::Part};
 
-/// Bytes of one part: as large as an entry may well be, and half of what a client takes.
+/// Target size of a part. A restore writes each part as one log entry, and the part must fit well within the message
+/// size that a client accepts.
 const PART_BYTES: usize = 1 << 20;
-/// Rows of one part: each is a transition of its entry (DESIGN §6.8).
+/// Maximum number of rows in a part. Each row is a state change when the part is restored, and the work of one log
+/// entry must be bounded.
 const PART_ROWS: usize = 1_000;
 
-pub(crate) fn head_part(copy: &ShardCopy) -> Part {
+pub(crate) fn head_part(copy: &ShardBackup) -> Part {
     let head = &copy.head;
-    Part::Head(v1::CopyHead {
+    Part::Header(v1::BackupHeader {
         shard: head.place.shard,
         shards: head.place.shards.count(),
         now_ms: head.now.get(),
@@ -28,34 +32,34 @@ pub(crate) fn head_part(copy: &ShardCopy) -> Part {
 }
 
 pub(crate) fn end_part(hash: ContentHash) -> Part {
-    Part::End(v1::CopyEnd { content_hash: hash_message(hash) })
+    Part::Trailer(v1::BackupTrailer { content_hash: hash_to_proto(hash) })
 }
 
-pub(crate) fn hash_message(hash: ContentHash) -> Bytes {
+pub(crate) fn hash_to_proto(hash: ContentHash) -> Bytes {
     Bytes::copy_from_slice(&hash.to_bytes())
 }
 
-pub(crate) fn rows_parts(rows: Vec<CopiedRow>) -> impl Iterator<Item = Part> {
-    let bytes = |row: &CopiedRow| row.key.len() + row.value.len();
-    let groups = grouped(rows, move |row| (bytes(row), 1));
+pub(crate) fn rows_parts(rows: Vec<EncodedRow>) -> impl Iterator<Item = Part> {
+    let bytes = |row: &EncodedRow| row.key.len() + row.value.len();
+    let groups = split_into_parts(rows, move |row| (bytes(row), 1));
     groups
         .into_iter()
-        .map(|rows| Part::Rows(v1::CopyRows { rows: rows.into_iter().map(row_message).collect() }))
+        .map(|rows| Part::Rows(v1::BackupRows { rows: rows.into_iter().map(row_to_proto).collect() }))
 }
 
-pub(crate) fn entries_parts(entries: Vec<CutEntry>) -> impl Iterator<Item = Part> {
-    let message = |cut: CutEntry| v1::CopyEntry {
-        rows: cut.rows.into_iter().map(row_message).collect(),
+pub(crate) fn entries_parts(entries: Vec<ExtractedEntry>) -> impl Iterator<Item = Part> {
+    let message = |cut: ExtractedEntry| v1::BackupEntry {
+        rows: cut.rows.into_iter().map(row_to_proto).collect(),
         payload: cut.payload,
     };
-    let groups = grouped(entries, |cut| (cut.payload.len(), cut.rows.len()));
+    let groups = split_into_parts(entries, |cut| (cut.payload.len(), cut.rows.len()));
     groups
         .into_iter()
-        .map(move |cut| Part::Entries(v1::CopyEntries { entries: cut.into_iter().map(message).collect() }))
+        .map(move |cut| Part::Entries(v1::BackupEntries { entries: cut.into_iter().map(message).collect() }))
 }
 
-/// In groups of so many bytes and rows as a part may have, or of one item.
-fn grouped<T>(items: Vec<T>, size: impl Fn(&T) -> (usize, usize)) -> Vec<Vec<T>> {
+/// Splits items into groups within `PART_BYTES` and `PART_ROWS`. An item above these limits gets its own group.
+fn split_into_parts<T>(items: Vec<T>, size: impl Fn(&T) -> (usize, usize)) -> Vec<Vec<T>> {
     let mut groups: Vec<Vec<T>> = Vec::new();
     let mut room = (0, 0);
     for item in items {
@@ -74,40 +78,40 @@ fn grouped<T>(items: Vec<T>, size: impl Fn(&T) -> (usize, usize)) -> Vec<Vec<T>>
     groups
 }
 
-fn row_message(row: CopiedRow) -> v1::CopyRow {
-    v1::CopyRow { key: row.key.into(), value: row.value.into() }
+fn row_to_proto(row: EncodedRow) -> v1::BackupRow {
+    v1::BackupRow { key: row.key.into(), value: row.value.into() }
 }
 
-/// What restores a part: the step, and its part of the entry's block.
+/// Converts a part to its restore step and the payloads for the log entry's block.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` when it is none.
-pub(crate) fn step_of(part: v1::CopyPart) -> Result<(RestoreStep, Rope), Refusal> {
+/// `INVALID_ARGUMENT` if the part is invalid.
+pub(crate) fn parse_part(part: v1::BackupPart) -> Result<(RestoreStep, Rope), Refusal> {
     match part.part {
-        Some(Part::Head(head)) => Ok((RestoreStep::Begin(head_of(&head)?), Rope::new())),
-        Some(Part::Rows(rows)) => Ok((RestoreStep::Rows(rows_of(rows.rows)), Rope::new())),
+        Some(Part::Header(head)) => Ok((RestoreStep::Begin(parse_head(&head)?), Rope::new())),
+        Some(Part::Rows(rows)) => Ok((RestoreStep::Rows(parse_rows(rows.rows)), Rope::new())),
         Some(Part::Entries(entries)) => {
             let mut payload = Parts::default();
             let mut steps = Vec::with_capacity(entries.entries.len());
             for entry in entries.entries {
-                let fragment_bytes =
-                    u32::try_from(entry.payload.len()).map_err(|_| wrong("a payload is too large"))?;
+                let fragment_bytes = u32::try_from(entry.payload.len())
+                    .map_err(|_| invalid_restore("a payload is too large"))?;
                 payload.put(&entry.payload);
-                steps.push(CopiedEntry { rows: rows_of(entry.rows), fragment_bytes });
+                steps.push(RestoreEntry { rows: parse_rows(entry.rows), fragment_bytes });
             }
             Ok((RestoreStep::Blocks(steps), payload.into()))
         }
-        Some(Part::End(_)) => Ok((RestoreStep::End, Rope::new())),
-        None => Err(wrong("a part of a kind that this version does not know")),
+        Some(Part::Trailer(_)) => Ok((RestoreStep::End, Rope::new())),
+        None => Err(invalid_restore("this version does not know the kind of the part")),
     }
 }
 
-fn head_of(head: &v1::CopyHead) -> Result<CopyHead, Refusal> {
-    let shards = Shards::new(head.shards).map_err(|e| wrong(&e.to_string()))?;
+fn parse_head(head: &v1::BackupHeader) -> Result<ShardHeader, Refusal> {
+    let shards = Shards::new(head.shards).map_err(|e| invalid_restore(&e.to_string()))?;
     if head.shard >= shards.count() {
-        return Err(wrong("a shard of a number that its namespace does not have"));
+        return Err(invalid_restore("the shard number is out of range for its namespace"));
     }
-    Ok(CopyHead {
+    Ok(ShardHeader {
         place: ShardPlace { shard: head.shard, shards },
         now: Millis::new(head.now_ms),
         last_topic: head.last_topic,
@@ -117,18 +121,20 @@ fn head_of(head: &v1::CopyHead) -> Result<CopyHead, Refusal> {
     })
 }
 
-fn rows_of(rows: Vec<v1::CopyRow>) -> Vec<CopiedRow> {
-    rows.into_iter().map(|row| CopiedRow { key: row.key.into(), value: row.value.into() }).collect()
+fn parse_rows(rows: Vec<v1::BackupRow>) -> Vec<EncodedRow> {
+    rows.into_iter().map(|row| EncodedRow { key: row.key.into(), value: row.value.into() }).collect()
 }
 
+/// Parses the token that identifies a restore.
+///
 /// # Errors
-/// `INVALID_ARGUMENT` when it has another length.
-pub(crate) fn token_of(token: &[u8]) -> Result<RestoreToken, Refusal> {
-    token.try_into().map_err(|_| wrong("a token that is not 16 bytes long"))
+/// `INVALID_ARGUMENT` if the token is not 16 bytes long.
+pub(crate) fn parse_restore_token(token: &[u8]) -> Result<RestoreToken, Refusal> {
+    token.try_into().map_err(|_| invalid_restore("the token must be 16 bytes long"))
 }
 
-pub(crate) fn wrong(what: &str) -> Refusal {
-    Refusal::new(Reason::InvalidArgument, format!("not a restore: {what}"))
+pub(crate) fn invalid_restore(what: &str) -> Refusal {
+    Refusal::invalid(format!("invalid restore request: {what}"))
 }
 
 #[cfg(test)]
@@ -136,39 +142,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_cut_into_parts_makes_the_same_steps() {
-        let row = |n: u8, bytes: usize| CopiedRow { key: vec![n; 9], value: vec![n; bytes] };
-        let rows: Vec<CopiedRow> = (0..9).map(|n| row(n, PART_BYTES / 4)).collect();
+    fn parts_round_trip_to_restore_steps() {
+        let row = |n: u8, bytes: usize| EncodedRow { key: vec![n; 9], value: vec![n; bytes] };
+        let rows: Vec<EncodedRow> = (0..9).map(|n| row(n, PART_BYTES / 4)).collect();
         let parts: Vec<Part> = rows_parts(rows.clone()).collect();
         assert!(parts.len() > 2);
         let mut back = Vec::new();
         for part in parts {
-            let (step, payload) = step_of(v1::CopyPart { part: Some(part) }).unwrap();
+            let (step, payload) = parse_part(v1::BackupPart { part: Some(part) }).unwrap();
             let RestoreStep::Rows(rows) = step else { panic!("{step:?}") };
             assert!(payload.is_empty());
             back.extend(rows);
         }
         assert_eq!(back, rows);
-        let cut = |n: u8| CutEntry { rows: vec![row(n, 5)], payload: vec![n; 7].into() };
+        let cut = |n: u8| ExtractedEntry { rows: vec![row(n, 5)], payload: vec![n; 7].into() };
         let parts: Vec<Part> = entries_parts((0..3).map(cut).collect()).collect();
-        let (step, payload) = step_of(v1::CopyPart { part: parts.into_iter().next() }).unwrap();
+        let (step, payload) = parse_part(v1::BackupPart { part: parts.into_iter().next() }).unwrap();
         let RestoreStep::Blocks(entries) = step else { panic!("{step:?}") };
         assert_eq!((entries.len(), entries[2].fragment_bytes, payload.len()), (3, 7, 21));
     }
 
     #[test]
-    fn many_small_rows_make_parts_of_a_bounded_number() {
-        let rows = vec![CopiedRow { key: vec![1], value: vec![2] }; 2 * PART_ROWS + 1];
+    fn rows_per_part_are_limited() {
+        let rows = vec![EncodedRow { key: vec![1], value: vec![2] }; 2 * PART_ROWS + 1];
         assert_eq!(rows_parts(rows).count(), 3);
     }
 
     #[test]
-    fn what_is_no_part_of_a_copy_is_refused() {
-        assert!(step_of(v1::CopyPart { part: None }).is_err());
+    fn invalid_parts_and_tokens_are_refused() {
+        assert!(parse_part(v1::BackupPart { part: None }).is_err());
         for (shard, shards) in [(0, 0), (1, 1), (0, 17), (u32::MAX, 16)] {
-            let head = v1::CopyHead { shard, shards, ..Default::default() };
-            assert!(step_of(v1::CopyPart { part: Some(Part::Head(head)) }).is_err());
+            let head = v1::BackupHeader { shard, shards, ..Default::default() };
+            assert!(parse_part(v1::BackupPart { part: Some(Part::Header(head)) }).is_err());
         }
-        assert!(token_of(&[1; 15]).is_err() && token_of(&[1; 16]).is_ok());
+        assert!(parse_restore_token(&[1; 15]).is_err() && parse_restore_token(&[1; 16]).is_ok());
     }
 }

@@ -1,112 +1,126 @@
-//! `quorate.v1.Backup`: making a namespace of copies.
+//! `quorate.v1.Backup`: restores a namespace from the backups of its shards.
+//!
+//! `BeginRestore` creates the namespace in a state in which clients cannot use it. `RestorePart` writes the parts of
+//! each shard. `EndRestore` checks that all shards are complete and opens the namespace.
 
+use crate::data::forwarder::{Numbering, Operation};
 use crate::data::gateway::NamespaceShards;
-use crate::rpc::admin::namespaces::open_shards;
-use crate::rpc::admin::unexpected;
+use crate::rpc::admin::namespaces::{close_shards, open_shards, reopen_shards};
 use crate::rpc::backup::BackupService;
-use crate::rpc::backup::parts::{hash_message, step_of, token_of, wrong};
-use quorate_machine::{Answer, NamespaceRestore, Op, Restore, RestoreStep};
+use crate::rpc::backup::parts::{hash_to_proto, invalid_restore, parse_part, parse_restore_token};
+use crate::rpc::unexpected_answer;
+use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, Restore, RestoreStep};
 use quorate_types::{GroupId, NamespaceId, Reason, Refusal, Rope};
-use quorate_wire::peer::look_request::About;
+use quorate_wire::peer::query_request::Target;
 use quorate_wire::{self as wire, v1};
 
 impl BackupService {
-    pub(crate) async fn begin_restore_checked(
+    pub(crate) async fn handle_begin_restore(
         &self,
         request: v1::BeginRestoreRequest,
     ) -> Result<v1::BeginRestoreResponse, Refusal> {
-        let (namespace, token) = (wire::namespace(&request.namespace)?, token_of(&request.token)?);
-        let deadline = self.gateway().deadline();
-        let emptied = self.emptied(&request.namespace).await?;
-        let begin = NamespaceRestore::Begin { namespace, shards: request.shards, token, emptied };
-        match self.namespace_step(begin).await? {
+        let (namespace, token) = (wire::namespace(&request.namespace)?, parse_restore_token(&request.token)?);
+        let deadline = self.gateway.deadline();
+        let closed = self.close_existing_namespace(&request.namespace).await?;
+        let replaces = closed.as_ref().map(|view| (view.id, view.revision));
+        let begin = NamespaceRestore::Begin { namespace, shards: request.shards, token, replaces };
+        let begun = self.namespace_step(begin).await;
+        // The existing namespace is not replaced if the backup has a wrong number of shards, so it must stay usable.
+        if let (Some(view), Err(refusal)) = (&closed, &begun)
+            && refusal.reason == Reason::InvalidArgument
+        {
+            reopen_shards(&self.gateway, view).await;
+        }
+        match begun? {
             Answer::NamespaceCreated { groups, revision, .. } => {
-                open_shards(self.gateway(), &groups, revision, deadline).await?;
+                open_shards(&self.gateway, &groups, revision, deadline).await?;
                 Ok(v1::BeginRestoreResponse {})
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 
-    pub(crate) async fn put_part_checked(
+    pub(crate) async fn handle_restore_part(
         &self,
-        request: v1::PutPartRequest,
-    ) -> Result<v1::PutPartResponse, Refusal> {
-        let token = token_of(&request.token)?;
-        let (step, payload) = step_of(request.part.ok_or_else(|| wrong("there is no part"))?)?;
-        let (_, shards) = self.restored(&request.namespace, true).await?;
-        let group = shards.at(request.shard)?.group;
+        request: v1::RestorePartRequest,
+    ) -> Result<v1::RestorePartResponse, Refusal> {
+        let token = parse_restore_token(&request.token)?;
+        let (step, payload) =
+            parse_part(request.part.ok_or_else(|| invalid_restore("the part is missing"))?)?;
+        let (_, shards) = self.restore_target(&request.namespace, true).await?;
+        let group = shards.by_number(request.shard)?.group;
         if matches!(step, RestoreStep::Blocks(_)) {
-            self.gateway().check_pressure(group)?;
+            self.gateway.check_pressure(group)?;
         }
-        let op = Op::Restore(Box::new(Restore { token, number: request.number, step }));
+        let op = Op::Restore(Box::new(Restore { token, number: request.part_number, step }));
         match self.call(group, op, payload).await? {
-            Answer::Restored { hash, .. } => Ok(v1::PutPartResponse { content_hash: hash_message(hash) }),
-            other => Err(unexpected(&other)),
+            Answer::Restored { hash, .. } => {
+                Ok(v1::RestorePartResponse { content_hash: hash_to_proto(hash) })
+            }
+            other => Err(unexpected_answer(&other)),
         }
     }
 
-    pub(crate) async fn end_restore_checked(
+    pub(crate) async fn handle_end_restore(
         &self,
         request: v1::EndRestoreRequest,
     ) -> Result<v1::EndRestoreResponse, Refusal> {
-        let token = token_of(&request.token)?;
-        // An earlier attempt may have opened it.
-        let (id, shards) = self.restored(&request.namespace, false).await?;
+        let token = parse_restore_token(&request.token)?;
+        // An earlier attempt may already have opened the namespace.
+        let (id, shards) = self.restore_target(&request.namespace, false).await?;
         let mut content_hashes = Vec::new();
         for at in shards.all() {
-            let about = About::Restore(request.token.clone());
-            let said = self.gateway().look(at.group, about, self.gateway().deadline()).await?;
-            content_hashes.push(said.content_hash.ok_or_else(|| {
+            let about = Target::Restore(request.token.clone());
+            let response = self.gateway.query(at.group, about, self.gateway.deadline()).await?;
+            content_hashes.push(response.content_hash.ok_or_else(|| {
                 let text = format!(
-                    "shard {} is not whole, or was not restored by this: put all parts on it first",
+                    "shard {} is incomplete or belongs to another restore: send all of its parts first",
                     at.place.shard
                 );
-                Refusal::new(Reason::InvalidArgument, text)
+                Refusal::invalid(text)
             })?);
         }
         self.namespace_step(NamespaceRestore::Open { id, token }).await?;
         Ok(v1::EndRestoreResponse { content_hashes })
     }
 
-    /// The namespace that is there already, closed as for a delete: with its revision it says that nothing is in it.
-    async fn emptied(&self, namespace: &str) -> Result<Option<(NamespaceId, u64)>, Refusal> {
-        let (view, restoring) = match self.gateway().namespace_or_restored(namespace).await {
+    /// If the namespace already exists, closes its shards as a delete would, which succeeds only if they are empty.
+    /// Returns the closed namespace, or `None` if it does not exist or is already being restored.
+    async fn close_existing_namespace(&self, namespace: &str) -> Result<Option<NamespaceView>, Refusal> {
+        let (view, restoring) = match self.gateway.namespace_including_restoring(namespace).await {
             Err(refusal) if refusal.reason == Reason::NamespaceNotFound => return Ok(None),
             found => found?,
         };
         if restoring {
             return Ok(None);
         }
-        for group in &view.groups {
-            let close = Op::CloseShard { revision: view.revision };
-            let closed = self.gateway().call(*group, close, self.gateway().deadline()).await;
-            closed.map_err(|refusal| {
-                let text = format!("namespace {namespace} is there already: {}", refusal.message);
-                Refusal::new(refusal.reason, text)
-            })?;
-        }
-        Ok(Some((view.id, view.revision)))
+        close_shards(&self.gateway, &view, self.gateway.deadline()).await.map_err(|refusal| {
+            Refusal::new(refusal.reason, format!("namespace {namespace} already exists: {}", refusal.message))
+        })?;
+        Ok(Some(view))
     }
 
-    async fn restored(
+    /// The ID and shards of the namespace that is the target of a restore.
+    async fn restore_target(
         &self,
         namespace: &str,
-        closed: bool,
+        must_be_restoring: bool,
     ) -> Result<(NamespaceId, NamespaceShards), Refusal> {
-        let (view, restoring) = self.gateway().namespace_or_restored(namespace).await?;
-        if closed && !restoring {
+        let (view, restoring) = self.gateway.namespace_including_restoring(namespace).await?;
+        if must_be_restoring && !restoring {
             let text = format!("namespace {namespace} is not being restored");
             return Err(Refusal::new(Reason::NamespaceExists, text));
         }
-        Ok((view.id, NamespaceShards::of(view)?))
+        Ok((view.id, NamespaceShards::from_view(view)?))
     }
 
     async fn namespace_step(&self, step: NamespaceRestore) -> Result<Answer, Refusal> {
         self.call(GroupId::SYSTEM, Op::RestoreNamespace(Box::new(step)), Rope::new()).await
     }
 
-    async fn call(&self, group: GroupId, op: Op, payload: Rope) -> Result<Answer, Refusal> {
-        self.gateway().call_with_fragment(group, op, payload, self.gateway().deadline()).await
+    /// Like `Gateway::call`, with payloads. The group must have a replica on this node.
+    async fn call(&self, group: GroupId, op: Op, fragment: Rope) -> Result<Answer, Refusal> {
+        let operation = Operation { numbering: Numbering::Gateway, op, fragment };
+        self.gateway.serving_group(group)?.forwarder.call(operation, self.gateway.deadline()).await?.reply
     }
 }

@@ -1,32 +1,34 @@
-//! Draining a node, so that it can be stopped without anybody noticing.
+//! Drains a node, so that it can be stopped without disrupting clients. A node always drains itself, even if another
+//! node received the request, because only it knows what it has not written yet.
 //!
-//! One node at a time can be drained: group 0 records which one, and until when. The drained node waits until each of its groups has a
-//! majority without it, hands over leadership, stops serving clients and writes checkpoints. Then its process may end. It
-//! serves clients again when the drain is undone, expires, or after a restart.
+//! Only one node can be drained at a time: the system group (group 0) records which one, and until when. The node waits
+//! until each of its groups has a majority without it, transfers its leaderships, stops serving clients and writes
+//! checkpoints. Its process can then be stopped. The node serves clients again when the drain is undone or expires, or
+//! after a restart.
 
 use super::reports::{Reporter, Reports};
 use crate::data::gateway::Gateway;
 use crate::leader::Handover;
 use quorate_consensus::{Group, Registry};
 use quorate_machine::Op;
-use quorate_types::{GroupId, NodeId, Reason, Refusal, probe};
+use quorate_types::{GroupId, NodeId, Reason, Refusal, simulation};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Time between two checks whether all groups have a majority without this node.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long the next leader may take before another node is asked.
-const HAND_OVER_WITHIN: Duration = Duration::from_secs(2);
-/// Time between two checks whether another node leads.
-const LEADERSHIP_EVERY: Duration = Duration::from_millis(20);
+/// How often to check whether all groups have a majority without this node.
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long to wait for a leadership transfer before trying another node.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often to check whether a leadership transfer has completed.
+const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// A caller that received a retryable error counts as waiting for this long: twice the longest pause between its attempts.
-const RETRY_WITHIN: Duration = Duration::from_secs(4);
+const RETRY_GRACE: Duration = Duration::from_secs(4);
 /// A replica that lacks no more entries than this counts as caught up.
-const NEAR_ENTRIES: u64 = 1_000;
+const CAUGHT_UP_LAG_MAX: u64 = 1_000;
 
-/// Drains this node. Clone handle.
+/// Drains this node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Drain {
     pub(crate) gateway: Gateway,
@@ -36,27 +38,29 @@ pub(crate) struct Drain {
 }
 
 impl Drain {
-    /// Drains this node and returns how many groups it handed over. `lasts`: when the drain expires.
+    /// Drains this node and returns the number of groups whose leadership it transferred. `timeout` limits how long
+    /// this takes. The drain expires after `duration`.
     ///
     /// When `caller_gone` is cancelled, the drain stops waiting for a majority. Otherwise it could take effect minutes later, and
     /// until then the other nodes would believe that this node is about to stop.
     ///
     /// # Errors
-    /// `DRAIN_BUSY` while another node is drained; `QUORUM_AT_RISK` if a group would lose its majority. The node then continues to serve.
+    /// `DRAIN_BUSY` while another node is drained, or `QUORUM_AT_RISK` if a group would lose its majority. In both
+    /// cases the node continues to serve.
     pub(crate) async fn start(
         &self,
-        within: Duration,
-        lasts: Duration,
+        timeout: Duration,
+        duration: Duration,
         caller_gone: &CancellationToken,
     ) -> Result<u32, Refusal> {
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         self.check_other_voters()?;
         let wait = self.reporter.status.drain_wait();
         wait.set(Some(deadline));
-        let mut drain = pin!(self.drain(deadline, lasts, caller_gone));
+        let mut drain = pin!(self.drain(deadline, duration, caller_gone));
         let done = caller_gone.run_until_cancelled(&mut drain).await;
         let may_retry = done.as_ref().is_none_or(|done| done.as_ref().is_err_and(Refusal::is_retryable));
-        wait.set(may_retry.then(|| Instant::now() + RETRY_WITHIN));
+        wait.set(may_retry.then(|| Instant::now() + RETRY_GRACE));
         match done {
             Some(done) => done,
             None => drain.await,
@@ -66,12 +70,12 @@ impl Drain {
     async fn drain(
         &self,
         deadline: Instant,
-        lasts: Duration,
+        duration: Duration,
         caller_gone: &CancellationToken,
     ) -> Result<u32, Refusal> {
-        let begin = Op::BeginDrain { node: self.handover.me, lasts };
-        self.gateway.call_of_node(GroupId::SYSTEM, begin, deadline).await?;
-        probe::sometimes("a node took the drain slot");
+        let begin = Op::BeginDrain { node: self.handover.me, duration };
+        self.gateway.call_as_node(GroupId::SYSTEM, begin, deadline).await?;
+        simulation::reached("a node took the drain slot");
         let done = self.leave_groups(deadline, caller_gone).await;
         if done.is_err() {
             self.undo().await?;
@@ -100,7 +104,7 @@ impl Drain {
             Some(group) => Err(Refusal::new(
                 Reason::QuorumAtRisk,
                 format!(
-                    "node {me} is the only one that has group {}: without it nothing is served. Stop it as it is, or let two more nodes come in first",
+                    "node {me} is the only voter of group {}, which would become unavailable. Stop the node without draining it, or add two more nodes first",
                     group.id()
                 ),
             )),
@@ -109,13 +113,13 @@ impl Drain {
     }
 
     async fn leave_groups(&self, deadline: Instant, caller_gone: &CancellationToken) -> Result<u32, Refusal> {
-        self.gateway.current(GroupId::SYSTEM, deadline).await?;
+        self.gateway.current_replica(GroupId::SYSTEM, deadline).await?;
         loop {
             let Some(refusal) = self.quorum_at_risk().await else { break };
-            if caller_gone.is_cancelled() || Instant::now() + LOOK_EVERY >= deadline {
+            if caller_gone.is_cancelled() || Instant::now() + QUORUM_CHECK_INTERVAL >= deadline {
                 return Err(refusal);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(QUORUM_CHECK_INTERVAL).await;
         }
         let mut handed_over = 0;
         for group in self.registry.groups() {
@@ -139,13 +143,13 @@ impl Drain {
         while group.leadership().borrow().me {
             if Instant::now() >= deadline {
                 let (id, me) = (group.id(), self.handover.me);
-                let text = format!("nobody took group {id} over in time: node {me} leads it still");
+                let text = format!("no node took over group {id} in time: node {me} is still its leader");
                 return Err(Refusal::new(Reason::QuorumAtRisk, text));
             }
             self.handover.to_any(group).await;
-            let patience = deadline.min(Instant::now() + HAND_OVER_WITHIN);
-            while group.leadership().borrow().me && Instant::now() < patience {
-                sleep(LEADERSHIP_EVERY).await;
+            let attempt_deadline = deadline.min(Instant::now() + TRANSFER_TIMEOUT);
+            while group.leadership().borrow().me && Instant::now() < attempt_deadline {
+                sleep(LEADERSHIP_CHECK_INTERVAL).await;
             }
         }
         Ok(())
@@ -164,7 +168,9 @@ impl Drain {
             return None;
         }
         if members.changing {
-            return refusal(format!("the voters of group {id} are changing: wait until they have"));
+            return refusal(format!(
+                "the voters of group {id} are changing: wait until the change is complete"
+            ));
         }
         let voters = members.voting_nodes();
         let commit_index =
@@ -172,7 +178,8 @@ impl Drain {
         let others = voters.iter().filter(|node| **node != me);
         let (good, bad): (Vec<NodeId>, Vec<NodeId>) = others.partition(|node| {
             reports.replica(**node, id).is_some_and(|replica| {
-                reports.follows(**node, id) && replica.last_index + NEAR_ENTRIES >= commit_index
+                reports.is_leader_or_follower(**node, id)
+                    && replica.last_index + CAUGHT_UP_LAG_MAX >= commit_index
             })
         });
         let needed = voters.len() / 2 + 1;
@@ -181,7 +188,7 @@ impl Drain {
         }
         let bad: Vec<String> = bad.iter().map(ToString::to_string).collect();
         refusal(format!(
-            "without node {me} group {id} would have {} of the {needed} voters that a majority needs: nodes {} do not answer, or lag; bring them back first",
+            "without node {me} group {id} would have {} of the {needed} voters that a majority needs: nodes {} are unreachable or lagging; bring them back first",
             good.len(),
             bad.join(", ")
         ))
@@ -193,5 +200,5 @@ impl Drain {
 /// # Errors
 /// Retryable, if group 0 does not answer.
 pub(crate) async fn end_drain(gateway: &Gateway, node: NodeId) -> Result<(), Refusal> {
-    gateway.call_of_node(GroupId::SYSTEM, Op::EndDrain { node }, gateway.deadline()).await.map(drop)
+    gateway.call_as_node(GroupId::SYSTEM, Op::EndDrain { node }, gateway.deadline()).await.map(drop)
 }

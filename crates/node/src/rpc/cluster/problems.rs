@@ -1,35 +1,36 @@
 //! Derives a cluster's problems, with advice for each, from its status.
 
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
-use crate::cluster::leader_clock::SLOWER_BY;
+use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A replica that is more entries behind is more than busy.
+/// A replica that lags by more entries than this is reported. A smaller lag is normal under load.
 const LAG_MAX: u64 = 1_000;
-/// Clocks that NTP keeps differ by milliseconds. A leader whose clock is further off than this hands over.
+/// Clocks synchronised by NTP differ by milliseconds. A leader whose clock is off by more than this transfers
+/// leadership.
 const TIME_AHEAD_MS_MAX: u64 = 5_000;
 
-/// All of it, the worst first.
+/// All problems of the cluster, most severe first.
 #[must_use]
 pub(crate) fn problems(status: &StatusResponse) -> Vec<Problem> {
     if status.nodes.is_empty() {
         let text =
             format!("node {} has no data yet, so it does not know the state of its cluster", status.node);
-        let advice = "ask each other node with `quorate cluster status --nodes ADDRESS`. A node that still has its data says what helps";
+        let advice = "query the other nodes with `quorate cluster status --nodes ADDRESS`. A node that still has its data can give advice";
         return vec![problem(Severity::Critical, "NOT_JOINED", text, advice)];
     }
     let mut found = Vec::new();
     for node in &status.nodes {
-        found.extend(of_node(node));
+        found.extend(node_problems(node));
     }
     let known: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
     for group in &status.groups {
-        found.extend(of_group(group, &known));
+        found.extend(group_problems(group, &known));
     }
-    found.extend(versions(status));
-    found.extend(zones(status, &known));
+    found.extend(mixed_versions(status));
+    found.extend(uneven_zones(status, &known));
     found.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     found
 }
@@ -38,19 +39,19 @@ fn problem(severity: Severity, code: &str, text: String, advice: impl Into<Strin
     Problem { severity: severity.into(), code: code.to_owned(), text, advice: advice.into() }
 }
 
-fn of_node(node: &Node) -> Vec<Problem> {
+fn node_problems(node: &Node) -> Vec<Problem> {
     let id = node.id;
     let mut found = Vec::new();
     if node.draining {
-        let ends = humane(node.drain_ends_ms);
+        let ends = format_duration(node.drain_remaining_ms);
         let advice = format!(
-            "nothing, if it is being restarted; else `quorate cluster undrain {id}`. Its slot ends by itself in {ends}"
+            "no action is needed if the node is being restarted; otherwise run `quorate cluster undrain {id}`. The drain expires in {ends}"
         );
         found.push(problem(Severity::Notice, "DRAINING", format!("node {id} is being drained"), advice));
     }
     if node.leaving {
-        let text = format!("node {id} is being removed: what it has goes to others");
-        let advice = "let it run until it is not listed any more, if it still can";
+        let text = format!("node {id} is being removed: its replicas are moving to other nodes");
+        let advice = "if possible, keep the node running until it is no longer listed";
         found.push(problem(Severity::Notice, "LEAVING", text, advice));
     }
     if node.data_lost {
@@ -58,91 +59,96 @@ fn of_node(node: &Node) -> Vec<Problem> {
             "node {id} at {} has lost its data: it runs with an empty data directory and has not joined yet",
             node.peer_address
         );
-        let advice = "wait: it gets everything from the other nodes as soon as a majority of them works";
+        let advice =
+            "wait: the node copies its data from the other nodes as soon as a majority of them is up";
         found.push(problem(Severity::Warning, "DATA_LOST", text, advice));
     } else if !node.reachable {
-        let since = node.silent_ms.map_or_else(
-            || "and was not heard of since the answering node started".to_owned(),
-            |ms| format!("and was last heard of {} ago", humane(ms)),
+        let since = node.since_last_contact_ms.map_or_else(
+            || "and has not been seen since the reporting node started".to_owned(),
+            |ms| format!("and was last seen {} ago", format_duration(ms)),
         );
         let text = format!("node {id} at {} does not answer, {since}", node.peer_address);
         let advice = format!(
-            "start it, or see to its network; if it is lost, start a new node with --join and `quorate cluster replace {id} NEW`"
+            "start the node, or check its network; if it is lost, start a new node with --join and run `quorate cluster replace {id} NEW`"
         );
         let expected = node.draining || node.leaving;
         let severity = if expected { Severity::Notice } else { Severity::Warning };
         found.push(problem(severity, "NODE_DOWN", text, advice));
-    } else if !["", WAITING_TO_DRAIN].contains(&node.unready.as_str()) && !node.draining {
-        let text = format!("node {id} does not serve: {}", node.unready);
-        let advice = "wait, if it has just started; else look at its log";
+    } else if !["", WAITING_TO_DRAIN].contains(&node.not_ready_reason.as_str()) && !node.draining {
+        let text = format!("node {id} is not ready: {}", node.not_ready_reason);
+        let advice = "wait if the node has just started; otherwise check its log";
         found.push(problem(Severity::Warning, "NODE_UNREADY", text, advice));
     }
     if node.disk_low {
-        let text = format!("the disk of node {id} is low: {} MB are free", node.free_bytes / 1_000_000);
-        let advice = "consume or purge what is stored, shorten retention, or give the node a larger disk; publishes through it, and to groups that need it, are refused meanwhile";
+        let text = format!("node {id} is low on disk space: {} MB are free", node.free_bytes / 1_000_000);
+        let advice = "consume or purge messages, shorten retention, or give the node a larger disk; until then, publishes through this node and to groups that need it are refused";
         found.push(problem(Severity::Critical, "DISK_LOW", text, advice));
     }
     if node.damaged_entries > 0 {
         let text = format!("{} entries are damaged on the disk of node {id}", node.damaged_entries);
-        let advice = "start all other nodes: each may have the entries, and repairs them. Then see to the disk of this node";
+        let advice = "start all other nodes, so that the entries can be repaired from their copies. Then check the disk of this node";
         found.push(problem(Severity::Warning, "LOG_DAMAGED", text, advice));
     }
     if node.memory_high {
         let (used, limit) = (node.memory_used_bytes / 1_000_000, node.memory_limit_bytes / 1_000_000);
-        let text = format!("node {id} uses {used} MB of the {limit} MB of memory that it may");
-        let advice = "publish less, let consumers catch up, or give the node more memory; publishes through it, and to groups that need it, are refused meanwhile";
+        let text = format!("node {id} uses {used} MB of its {limit} MB memory limit");
+        let advice = "publish less, let consumers catch up, or give the node more memory; until then, publishes through this node and to groups that need it are refused";
         found.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
     }
     found
 }
 
-fn of_group(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
+fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
     let name = match group.namespace.as_str() {
-        "" => format!("group {} (the system's)", group.id),
+        "" => format!("group {} (the system group)", group.id),
         namespace => format!("group {} of namespace {namespace}", group.id),
     };
-    let wanted = |replica: &&Replica| group.wanted.contains(&replica.node);
-    let voting = group.replicas.iter().filter(wanted).filter(votes).count();
-    let (replicas, majority) = (group.wanted.len(), group.wanted.len() / 2 + 1);
+    let wanted = |replica: &&Replica| group.target_voters.contains(&replica.node);
+    let voting = group.replicas.iter().filter(wanted).filter(is_voting).count();
+    let (replicas, majority) = (group.target_voters.len(), group.target_voters.len() / 2 + 1);
     let mut found = Vec::new();
     if voting < majority {
         let text = format!(
-            "{name} has no majority: {voting} of its {replicas} voters answer, and {majority} are needed; what it holds is neither lost nor served"
+            "{name} has no majority: {voting} of its {replicas} voters answer, and {majority} are needed; its data is unavailable, but not lost"
         );
-        found.push(problem(Severity::Critical, "NO_MAJORITY", text, without_majority(group, nodes)));
+        found.push(problem(Severity::Critical, "NO_MAJORITY", text, no_majority_advice(group, nodes)));
     } else if !group.replicas.iter().any(|replica| replica.role() == Role::Leader) {
-        let text = format!("{name} has no leader at this moment");
-        let advice = "ask again in some seconds; if it stays so, look at the logs of its nodes";
+        let text = format!("{name} currently has no leader");
+        let advice =
+            "check again in a few seconds; if the problem persists, check the logs of the group's nodes";
         found.push(problem(Severity::Critical, "NO_LEADER", text, advice));
     } else if voting < replicas && !group.moving {
-        let missing: Vec<u64> = group.wanted.iter().copied().filter(|node| !has(group, *node)).collect();
+        let missing: Vec<u64> =
+            group.target_voters.iter().copied().filter(|node| !has_voting_replica(group, *node)).collect();
         let text = format!(
-            "{name} has {voting} of {replicas} replicas (not on {}): it bears {} more losses",
+            "{name} has {voting} of {replicas} replicas (not on {}): it can tolerate {} more failures",
             list(&missing),
             voting - majority
         );
         let restarting = missing.iter().all(|node| nodes.get(node).is_some_and(|n| n.draining));
         let severity = if restarting { Severity::Notice } else { Severity::Warning };
-        let advice = "see to its nodes; a replica that is built anew votes when it has caught up";
+        let advice = "check the group's nodes; a rebuilt replica votes once it has caught up";
         found.push(problem(severity, "UNDER_REPLICATED", text, advice));
     }
     if group.moving {
-        let text = format!("{name} moves to nodes {}", list(&group.wanted));
-        found.push(problem(Severity::Notice, "MOVING", text, "nothing: it goes on by itself"));
+        let text = format!("{name} is moving to nodes {}", list(&group.target_voters));
+        found.push(problem(Severity::Notice, "MOVING", text, "no action is needed"));
     }
-    for replica in group.replicas.iter().filter(wanted).filter(votes).filter(|r| r.lag > LAG_MAX) {
+    for replica in group.replicas.iter().filter(wanted).filter(is_voting).filter(|r| r.lag > LAG_MAX) {
         let text = format!("{name} on node {} is {} entries behind", replica.node, replica.lag);
-        let advice = "wait, if it catches up; else look at that node's disk and network";
+        let advice = "wait if the replica is catching up; otherwise check that node's disk and network";
         found.push(problem(Severity::Warning, "LAGGING", text, advice));
     }
     if group.time_ahead_ms > TIME_AHEAD_MS_MAX {
-        let (ahead, gone) =
-            (humane(group.time_ahead_ms), humane(group.time_ahead_ms.saturating_mul(SLOWER_BY.into())));
+        let (ahead, gone) = (
+            format_duration(group.time_ahead_ms),
+            format_duration(group.time_ahead_ms.saturating_mul(SLOWDOWN_DIVISOR.into())),
+        );
         let text = format!(
             "the time of {name} is {ahead} ahead of the clocks, because the clocks of most nodes were ahead for a while"
         );
         let advice = format!(
-            "set the clocks of all nodes by NTP. The group catches up by itself within {gone}; until then, messages with a delivery time come {ahead} early, and delays and timeouts last an eighth longer"
+            "synchronise the clocks of all nodes with NTP. The group's time corrects itself within {gone}; until then, scheduled messages are delivered {ahead} early, and delays and timeouts last an eighth longer"
         );
         found.push(problem(Severity::Warning, "TIME_AHEAD", text, advice));
     }
@@ -151,20 +157,20 @@ fn of_group(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         let text = format!(
             "{name}: dead letters are at their limit in {subscriptions}; messages that fail there return to the queue and are delivered again, and subscriptions that dead-letter expired or overflowing messages refuse publishes"
         );
-        let advice = "repair the consumers, then `quorate redrive SUBSCRIPTION`, or delete them with `quorate discard SUBSCRIPTION`";
+        let advice = "fix the consumers and run `quorate redrive SUBSCRIPTION`, or delete the dead letters with `quorate discard SUBSCRIPTION`";
         found.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));
     }
-    found.extend(differs(group, &name));
+    found.extend(state_mismatch(group, &name));
     found
 }
 
-/// What helps a group that has no majority: as long as enough of its data exists, the nodes that have it must be started. Only if most
-/// of the data is lost, the rest is all that is left.
-fn without_majority(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
+/// Advice for a group without a majority. If a majority of its nodes still have their data, they must be restarted.
+/// Recovery from a minority or from a backup is advised only if most of the data is lost.
+fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
     let has_lost = |node: &u64| nodes.get(node).is_some_and(|node| node.data_lost);
-    let (lost, rest): (Vec<u64>, Vec<u64>) = group.wanted.iter().copied().partition(has_lost);
-    if rest.len() > group.wanted.len() / 2 {
-        let away: Vec<u64> = rest.into_iter().filter(|node| !has(group, *node)).collect();
+    let (lost, rest): (Vec<u64>, Vec<u64>) = group.target_voters.iter().copied().partition(has_lost);
+    if rest.len() > group.target_voters.len() / 2 {
+        let away: Vec<u64> = rest.into_iter().filter(|node| !has_voting_replica(group, *node)).collect();
         return format!("start its nodes {} again, with their data", list(&away));
     }
     let last_resort = match rest.as_slice() {
@@ -172,21 +178,21 @@ fn without_majority(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
         rest => format!("stop node {}, and run `quorate cluster recover` there", list(rest)),
     };
     format!(
-        "if the data of nodes {} still exists somewhere, stop these nodes and start them with it. If it is lost for good, {last_resort}: see docs/operations.md",
+        "if the data of nodes {} still exists somewhere, stop these nodes and start them with it. If it is lost for good, {last_resort}: see docs/operations/recovery.md",
         list(&lost)
     )
 }
 
-fn has(group: &Group, node: u64) -> bool {
-    group.replicas.iter().filter(votes).any(|replica| replica.node == node)
+fn has_voting_replica(group: &Group, node: u64) -> bool {
+    group.replicas.iter().filter(is_voting).any(|replica| replica.node == node)
 }
 
-fn votes(replica: &&Replica) -> bool {
+fn is_voting(replica: &&Replica) -> bool {
     matches!(replica.role(), Role::Leader | Role::Follower | Role::Candidate)
 }
 
-/// Replicas that applied equally much are equal.
-fn differs(group: &Group, name: &str) -> Option<Problem> {
+/// Reports replicas that have applied the same entries but have different state hashes.
+fn state_mismatch(group: &Group, name: &str) -> Option<Problem> {
     let known = group.replicas.iter().filter(|replica| replica.applied_index > 0);
     let mut hashes: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     for replica in known {
@@ -194,12 +200,12 @@ fn differs(group: &Group, name: &str) -> Option<Problem> {
     }
     let (index, _) = hashes.into_iter().find(|(_, hashes)| hashes.len() > 1)?;
     let text =
-        format!("replicas of {name} have different states after entry {index}: that must never happen");
-    let advice = "stop the node that differs from the others, set its data directory aside, start it again, and report this with both";
+        format!("replicas of {name} have different states after entry {index}: this must never happen");
+    let advice = "stop the node that differs, move its data directory aside and restart it. Then report a bug, with the old and the new directory";
     Some(problem(Severity::Critical, "STATE_DIFFERS", text, advice))
 }
 
-fn versions(status: &StatusResponse) -> Option<Problem> {
+fn mixed_versions(status: &StatusResponse) -> Option<Problem> {
     let reachable = || status.nodes.iter().filter(|node| node.reachable);
     let versions: BTreeSet<(&str, u32)> =
         reachable().map(|node| (node.version.as_str(), node.machine_version)).collect();
@@ -210,18 +216,18 @@ fn versions(status: &StatusResponse) -> Option<Problem> {
         .map(|node| format!("node {}: {} (machine {})", node.id, node.version, node.machine_version))
         .collect();
     let text = format!("the nodes run different versions: {}", each.join(", "));
-    let advice = "go on with the upgrade: what only the newer one can do is refused until then";
+    let advice = "finish the upgrade: features of the newer version are refused until then";
     Some(problem(Severity::Notice, "VERSIONS_MIXED", text, advice))
 }
 
-/// A group that has two replicas in one zone, while another zone has none.
-fn zones(status: &StatusResponse, nodes: &BTreeMap<u64, &Node>) -> Option<Problem> {
+/// Reports groups that have several replicas in one zone while another zone has none.
+fn uneven_zones(status: &StatusResponse, nodes: &BTreeMap<u64, &Node>) -> Option<Problem> {
     let zone = |node: &u64| nodes.get(node).map(|n| n.zone.as_str()).filter(|zone| !zone.is_empty());
     let staying = status.nodes.iter().filter(|node| !node.leaving);
     let all: BTreeSet<&str> =
         staying.map(|node| node.zone.as_str()).filter(|zone| !zone.is_empty()).collect();
     let uneven = |group: &&Group| {
-        let used: Vec<&str> = group.wanted.iter().filter_map(zone).collect();
+        let used: Vec<&str> = group.target_voters.iter().filter_map(zone).collect();
         let distinct = used.iter().collect::<BTreeSet<_>>().len();
         distinct < used.len() && distinct < all.len()
     };
@@ -230,7 +236,7 @@ fn zones(status: &StatusResponse, nodes: &BTreeMap<u64, &Node>) -> Option<Proble
         return None;
     }
     let text = format!("groups {} have several replicas in one zone, while another has none", list(&groups));
-    let advice = "see to nodes that are down: groups go where they can. Voters of group 0 stay until one of them is replaced";
+    let advice = "check for nodes that are down: groups are placed on the available nodes. The voters of group 0 change only when one of them is replaced";
     Some(problem(Severity::Warning, "ZONES_UNEVEN", text, advice))
 }
 
@@ -238,7 +244,7 @@ fn list(ids: &[u64]) -> String {
     ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 
-fn humane(ms: u64) -> String {
+fn format_duration(ms: u64) -> String {
     let seconds = Duration::from_millis(ms).as_secs();
     match seconds {
         0..120 => format!("{seconds} s"),

@@ -1,4 +1,4 @@
-//! Each thing that can be wrong is named.
+//! Tests that each kind of cluster problem is reported with its code.
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn healthy() -> StatusResponse {
         id: 1,
         namespace: "default".to_owned(),
         replicas: roles.into_iter().map(|(node, role)| replica(node, role)).collect(),
-        wanted: vec![1, 2, 3],
+        target_voters: vec![1, 2, 3],
         ..Group::default()
     };
     StatusResponse { nodes: (1..=3).map(node).collect(), groups: vec![group], ..StatusResponse::default() }
@@ -30,30 +30,30 @@ fn codes(change: impl FnOnce(&mut StatusResponse)) -> Vec<String> {
     found.into_iter().map(|problem| problem.code).collect()
 }
 
-fn lost(status: &mut StatusResponse, node: usize) {
+fn make_unreachable(status: &mut StatusResponse, node: usize) {
     status.nodes[node].reachable = false;
     status.groups[0].replicas[node].set_role(Role::Unknown);
 }
 
 #[test]
-fn nothing_is_wrong_with_a_healthy_cluster() {
+fn healthy_cluster_has_no_problems() {
     assert!(codes(|_| {}).is_empty());
 }
 
 #[test]
-fn a_node_that_is_down_leaves_groups_with_less_and_two_leave_them_with_nothing() {
-    assert_eq!(codes(|s| lost(s, 2)), ["NODE_DOWN", "UNDER_REPLICATED"]);
+fn one_node_down_is_under_replicated_and_two_lose_the_majority() {
+    assert_eq!(codes(|s| make_unreachable(s, 2)), ["NODE_DOWN", "UNDER_REPLICATED"]);
     let two = codes(|s| {
-        lost(s, 1);
-        lost(s, 2);
+        make_unreachable(s, 1);
+        make_unreachable(s, 2);
     });
     assert_eq!(two, ["NO_MAJORITY", "NODE_DOWN", "NODE_DOWN"]);
 }
 
 #[test]
-fn what_is_meant_to_be_is_only_noticed() {
+fn planned_operations_are_only_notices() {
     let mut status = healthy();
-    lost(&mut status, 2);
+    make_unreachable(&mut status, 2);
     status.nodes[2].draining = true;
     assert!(problems(&status).iter().all(|problem| problem.severity() == Severity::Notice));
     assert_eq!(codes(|s| s.nodes[0].leaving = true), ["LEAVING"]);
@@ -63,11 +63,11 @@ fn what_is_meant_to_be_is_only_noticed() {
 }
 
 #[test]
-fn each_other_thing_is_named() {
+fn each_problem_has_its_code() {
     assert_eq!(codes(|s| s.nodes[0].disk_low = true), ["DISK_LOW"]);
     assert_eq!(codes(|s| s.nodes[0].memory_high = true), ["MEMORY_HIGH"]);
     assert_eq!(codes(|s| s.nodes[0].damaged_entries = 1), ["LOG_DAMAGED"]);
-    assert_eq!(codes(|s| s.nodes[0].unready = "it starts".to_owned()), ["NODE_UNREADY"]);
+    assert_eq!(codes(|s| s.nodes[0].not_ready_reason = "it starts".to_owned()), ["NODE_UNREADY"]);
     assert_eq!(codes(|s| s.groups[0].replicas[0].set_role(Role::Follower)), ["NO_LEADER"]);
     assert_eq!(codes(|s| s.groups[0].replicas[1].lag = LAG_MAX + 1), ["LAGGING"]);
     assert_eq!(codes(|s| s.groups[0].replicas[1].state_hash = 8), ["STATE_DIFFERS"]);
@@ -83,8 +83,8 @@ fn each_other_thing_is_named() {
 fn recovery_is_advised_only_when_most_of_the_data_is_lost() {
     let advice = |data_lost: &[usize]| {
         let mut status = healthy();
-        lost(&mut status, 1);
-        lost(&mut status, 2);
+        make_unreachable(&mut status, 1);
+        make_unreachable(&mut status, 2);
         data_lost.iter().for_each(|node| status.nodes[*node].data_lost = true);
         let found = problems(&status);
         found.into_iter().find(|problem| problem.code == "NO_MAJORITY").unwrap().advice
@@ -106,7 +106,7 @@ fn node_without_data_refers_to_the_other_nodes() {
 }
 
 #[test]
-fn time_that_is_ahead_of_the_clocks_is_told() {
+fn group_time_ahead_of_the_clocks_is_reported() {
     assert!(codes(|s| s.groups[0].time_ahead_ms = 5_000).is_empty());
     assert_eq!(codes(|s| s.groups[0].time_ahead_ms = 86_400_000), ["TIME_AHEAD"]);
 }

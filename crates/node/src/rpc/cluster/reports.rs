@@ -1,7 +1,7 @@
-//! What all nodes report about themselves and their replicas.
+//! Collects a report from every node about its health and its replicas.
 
-use super::stats::stats_message;
-use crate::cluster::formation::peer_of;
+use super::stats::stats_to_proto;
+use crate::cluster::formation::record_to_proto;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::rpc::node_status::NodeStatus;
@@ -20,9 +20,9 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// A node that takes longer to answer counts as unreachable.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks nodes about themselves. Clone handle.
+/// Requests reports and statistics from the nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Reporter {
     /// This node.
@@ -33,12 +33,12 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// Asks all nodes for their reports, at the same time.
+    /// Requests the reports of all nodes concurrently.
     pub(crate) async fn reports(&self) -> Reports {
         let records = self.state.read(|s| s.nodes()).unwrap_or_default();
-        let asked = records.iter().map(|record| async move { (record.node, self.report_of(record).await) });
+        let pending = records.iter().map(|record| async move { (record.node, self.report_of(record).await) });
         let mut reports = Reports::default();
-        for (node, report) in join_all(asked).await {
+        for (node, report) in join_all(pending).await {
             if report.as_ref().is_err_and(|reason| *reason == Some(Reason::WrongIncarnation)) {
                 reports.data_lost.insert(node);
             }
@@ -47,53 +47,54 @@ impl Reporter {
         reports
     }
 
-    /// Asks all nodes for their statistics, at the same time. `limit`: topics and subscriptions that each node reports.
-    pub(crate) async fn stats(&self, limit: u32) -> v1::FiguresResponse {
+    /// Requests the statistics of all nodes concurrently. Each node reports up to `limit` topics and `limit`
+    /// subscriptions.
+    pub(crate) async fn stats(&self, limit: u32) -> v1::StatsResponse {
         let records = self.state.read(|s| s.nodes()).unwrap_or_default();
-        let asked = records.iter().map(|record| async move {
-            let unreachable = v1::NodeFigures { node: record.node.get(), ..Default::default() };
+        let pending = records.iter().map(|record| async move {
+            let unreachable = v1::NodeStats { node: record.node.get(), ..Default::default() };
             self.stats_of(record, limit).await.unwrap_or(unreachable)
         });
-        v1::FiguresResponse { nodes: join_all(asked).await }
+        v1::StatsResponse { nodes: join_all(pending).await }
     }
 
     /// # Errors
-    /// Why the node refused; `None` if it did not answer in time.
+    /// The reason if the node refused, or `None` if it did not answer in time.
     async fn report_of(&self, record: &NodeRecord) -> Result<peer::ReportResponse, Option<Reason>> {
         if record.node == self.me.node {
             return Ok(report(&self.status, &self.me));
         }
-        let asked = self.ask(record, |mut peer, link| async move {
+        let pending = self.call_peer(record, |mut peer, link| async move {
             peer.report(peer::ReportRequest { link: Some(link), group: None }).await
         });
-        asked.await
+        pending.await
     }
 
-    async fn stats_of(&self, record: &NodeRecord, limit: u32) -> Option<v1::NodeFigures> {
+    async fn stats_of(&self, record: &NodeRecord, limit: u32) -> Option<v1::NodeStats> {
         if record.node == self.me.node {
-            return Some(stats_message(&self.status, limit));
+            return Some(stats_to_proto(&self.status, limit));
         }
-        let asked = self.ask(record, |mut peer, link| async move {
-            peer.figures(peer::FiguresRequest { link: Some(link), limit }).await
+        let pending = self.call_peer(record, |mut peer, link| async move {
+            peer.stats(peer::StatsRequest { link: Some(link), limit }).await
         });
-        v1::NodeFigures::decode(asked.await.ok()?.figures).ok()
+        v1::NodeStats::decode(pending.await.ok()?.stats).ok()
     }
 
-    /// Another node's answer.
+    /// Calls another node, with a timeout.
     ///
     /// # Errors
-    /// Why it refused; `None` if it did not answer in time.
-    async fn ask<R, F>(
+    /// The reason if the node refused, or `None` if it did not answer in time.
+    async fn call_peer<R, F>(
         &self,
         record: &NodeRecord,
-        question: impl FnOnce(PeersClient<Channel>, peer::Link) -> F,
+        call: impl FnOnce(PeersClient<Channel>, peer::Link) -> F,
     ) -> Result<R, Option<Reason>>
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
         let client = self.gateway.peer(&record.peer_address).map_err(|refusal| Some(refusal.reason))?;
-        let asked = timeout(ANSWER_WITHIN, question(client, self.gateway.link(record.voter()))).await;
-        let answer = asked.map_err(|_| None)?;
+        let pending = timeout(REPORT_TIMEOUT, call(client, self.gateway.link(record.voter()))).await;
+        let answer = pending.map_err(|_| None)?;
         answer.map(Response::into_inner).map_err(|status| Some(quorate_wire::refusal_of(&status).reason))
     }
 }
@@ -103,7 +104,7 @@ impl Reporter {
 pub(crate) struct Reports {
     /// `None` for a node that did not answer.
     pub(crate) by_node: BTreeMap<NodeId, Option<peer::ReportResponse>>,
-    /// Nodes that run with another data directory than the cluster knows, and could not join yet.
+    /// Nodes that run with a different data directory from the one that the cluster knows, and have not rejoined yet.
     pub(crate) data_lost: BTreeSet<NodeId>,
 }
 
@@ -113,23 +114,23 @@ impl Reports {
         self.by_node.keys()
     }
 
-    /// A node's report.
-    pub(crate) fn of(&self, node: NodeId) -> Option<&peer::ReportResponse> {
+    /// A node's report, or `None` if the node did not answer.
+    pub(crate) fn get(&self, node: NodeId) -> Option<&peer::ReportResponse> {
         self.by_node.get(&node)?.as_ref()
     }
 
-    /// Whether a node runs without the data that the cluster expects of it.
+    /// Whether a node is running but has lost its data.
     pub(crate) fn has_lost_data(&self, node: NodeId) -> bool {
         self.data_lost.contains(&node)
     }
 
     /// A node's report about its replica of a group.
     pub(crate) fn replica(&self, node: NodeId, group: GroupId) -> Option<&peer::ReplicaReport> {
-        self.of(node)?.replicas.iter().find(|replica| replica.group == group.get())
+        self.get(node)?.replicas.iter().find(|replica| replica.group == group.get())
     }
 
     /// Whether a node leads a group or follows its leader.
-    pub(crate) fn follows(&self, node: NodeId, group: GroupId) -> bool {
+    pub(crate) fn is_leader_or_follower(&self, node: NodeId, group: GroupId) -> bool {
         let roles = [v1::Role::Leader, v1::Role::Follower];
         self.replica(node, group).is_some_and(|replica| roles.iter().any(|role| *role as u32 == replica.role))
     }
@@ -144,13 +145,13 @@ impl Reports {
     }
 }
 
-/// Subscriptions of a group that a report names because their dead letters are at their limit.
-const FULL_NAMED_MAX: usize = 10;
+/// Maximum number of subscriptions per group that a report lists as having reached their dead-letter limit.
+const FULL_SUBSCRIPTIONS_LISTED_MAX: usize = 10;
 
 /// This node's report.
 pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportResponse {
     let pressure = status.pressure();
-    let (short, memory) = (pressure.own(), pressure.memory());
+    let (shortage, memory) = (pressure.own(), pressure.memory());
     let replicas = status.groups().into_iter().map(|group| {
         let s = group.status();
         peer::ReplicaReport {
@@ -169,25 +170,28 @@ pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportRespon
         }
     });
     peer::ReportResponse {
-        self_: Some(peer_of(me)),
+        self_: Some(record_to_proto(me)),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         boot: 0,
         uptime_ms: u64::try_from(status.uptime().as_millis()).unwrap_or(u64::MAX),
         free_bytes: pressure.free_bytes(),
-        disk_low: short.disk,
+        disk_low: shortage.disk,
         memory_used_bytes: memory.used_bytes,
         memory_limit_bytes: memory.limit_bytes,
-        memory_high: short.memory,
+        memory_high: shortage.memory,
         damaged_entries: status.damaged_entries(),
         clock_ms: status.wall_clock().get(),
         replicas: replicas.collect(),
         machine_version: Machine::VERSION,
-        unready: status.drain_wait().describe(status.unready()),
+        not_ready_reason: status.drain_wait().describe(status.unready_reason()),
     }
 }
 
 fn subscriptions_full_of_dead_letters(machine: &Machine) -> Vec<String> {
-    let full = machine.shard().map(|shard| shard.full_of_dead_letters(FULL_NAMED_MAX)).unwrap_or_default();
+    let full = machine
+        .shard()
+        .map(|shard| shard.subscriptions_at_dead_letter_limit(FULL_SUBSCRIPTIONS_LISTED_MAX))
+        .unwrap_or_default();
     full.into_iter().map(ToString::to_string).collect()
 }
 

@@ -1,65 +1,65 @@
-//! The statistics of this node as a message.
+//! Converts the statistics of this node to their protobuf form.
 
 use super::reports::role;
-use crate::observe::stats::{GroupStats, SHOWN_MAX};
+use crate::observe::stats::{GroupStats, REPORTED_MAX};
 use crate::rpc::node_status::NodeStatus;
-use quorate_machine::{SubscriptionFigures, TopicFigures};
+use quorate_machine::{SubscriptionStats, TopicStats};
 use quorate_wire::v1;
 
 /// This node's statistics, with at most `limit` topics and as many subscriptions.
-pub(crate) fn stats_message(status: &NodeStatus, limit: u32) -> v1::NodeFigures {
-    let shown = usize::try_from(limit).ok().filter(|limit| (1..=SHOWN_MAX).contains(limit));
-    let f = status.stats(shown.unwrap_or(SHOWN_MAX));
-    v1::NodeFigures {
-        node: f.node,
+pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
+    let shown = usize::try_from(limit).ok().filter(|limit| (1..=REPORTED_MAX).contains(limit));
+    let stats = status.stats(shown.unwrap_or(REPORTED_MAX));
+    v1::NodeStats {
+        node: stats.node,
         reachable: true,
         uptime_ms: u64::try_from(status.uptime().as_millis()).unwrap_or(u64::MAX),
         clock_ms: status.wall_clock().get(),
-        published_messages: f.counted.published_messages,
-        published_bytes: f.counted.published_bytes,
-        publishes_refused: f.counted.publishes_refused,
-        delivered_messages: f.counted.delivered_messages,
-        settled_messages: f.counted.settled_messages,
-        fsyncs: f.storage.syncs,
-        fsync_us: f.storage.sync_us,
-        client_connections: f.counted.client_connections,
-        consumers: f.counted.consumers,
-        memory_used_bytes: f.memory.used_bytes,
-        memory_limit_bytes: f.memory.limit_bytes,
-        memory_high: f.memory_high,
-        disk_free_bytes: f.free_bytes,
-        disk_low: f.disk_low,
-        unanswered_bytes: f.unanswered_bytes,
-        unanswered_bytes_max: f.unanswered_bytes_max,
-        log_bytes: f.storage.log_bytes,
-        log_live_bytes: f.storage.live_bytes,
-        groups: f.groups.iter().map(of_group).collect(),
+        published_messages: stats.counters.published_messages,
+        published_bytes: stats.counters.published_bytes,
+        publishes_refused: stats.counters.publishes_refused,
+        delivered_messages: stats.counters.delivered_messages,
+        settled_messages: stats.counters.settled_messages,
+        fsyncs: stats.storage.syncs,
+        fsync_us: stats.storage.sync_us,
+        client_connections: stats.counters.client_connections,
+        consumers: stats.counters.consumers,
+        memory_used_bytes: stats.memory.used_bytes,
+        memory_limit_bytes: stats.memory.limit_bytes,
+        memory_high: stats.memory_high,
+        disk_free_bytes: stats.free_bytes,
+        disk_low: stats.disk_low,
+        pending_bytes: stats.pending_bytes,
+        pending_bytes_max: stats.pending_bytes_max,
+        log_bytes: stats.storage.log_bytes,
+        log_live_bytes: stats.storage.live_bytes,
+        groups: stats.groups.iter().map(group_to_proto).collect(),
     }
 }
 
-fn of_group(group: &GroupStats) -> v1::GroupFigures {
+fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
     let (status, shard) = (&group.status, &group.shard);
     // Every replica has the same topics and subscriptions: only the leader reports them.
-    let leads = group.leads();
-    v1::GroupFigures {
+    let leads = group.is_leader();
+    v1::GroupStats {
         group: group.id(),
         namespace: group.namespace.clone(),
         role: role(status.role).into(),
         term: status.leadership.term,
         commit_index: status.committed.map_or(0, |id| id.index),
         applied_index: status.applied.map_or(0, |id| id.index),
-        unanswered: group.unanswered as u64,
+        pending_operations: group.pending_operations as u64,
         topics_total: shard.topics_total as u64,
         subscriptions_total: shard.subscriptions_total as u64,
         consumers: shard.consumers as u64,
         unsettled: shard.unsettled,
-        topics: shard.topics.iter().filter(|_| leads).map(of_topic).collect(),
-        subscriptions: shard.subscriptions.iter().filter(|_| leads).map(of_subscription).collect(),
+        topics: shard.topics.iter().filter(|_| leads).map(topic_to_proto).collect(),
+        subscriptions: shard.subscriptions.iter().filter(|_| leads).map(subscription_to_proto).collect(),
     }
 }
 
-fn of_topic(topic: &TopicFigures) -> v1::TopicFigures {
-    v1::TopicFigures {
+fn topic_to_proto(topic: &TopicStats) -> v1::TopicStats {
+    v1::TopicStats {
         name: topic.name.to_string(),
         published: topic.published,
         messages: topic.messages,
@@ -67,17 +67,17 @@ fn of_topic(topic: &TopicFigures) -> v1::TopicFigures {
     }
 }
 
-fn of_subscription(subscription: &SubscriptionFigures) -> v1::SubscriptionFigures {
-    let ledger = &subscription.ledger;
-    v1::SubscriptionFigures {
+fn subscription_to_proto(subscription: &SubscriptionStats) -> v1::SubscriptionStats {
+    let counters = &subscription.counters;
+    v1::SubscriptionStats {
         name: subscription.name.to_string(),
         consumers: u32::try_from(subscription.consumers).unwrap_or(u32::MAX),
-        routed: ledger.routed,
-        acked: ledger.acked,
-        redelivered: ledger.redelivered,
-        ready: ledger.ready,
-        leased: ledger.leased,
-        delayed: ledger.delayed,
+        routed: counters.routed,
+        acked: counters.acked,
+        redelivered: counters.redelivered,
+        ready: counters.ready,
+        leased: counters.leased,
+        delayed: counters.delayed,
         oldest_stored_ms: subscription.oldest_stored.map_or(0, |at| at.get()),
     }
 }

@@ -1,4 +1,4 @@
-//! The status of the cluster, from group 0 and the reports of all nodes.
+//! Builds the cluster status from the state of the system group (group 0) and the reports of all nodes.
 
 use super::ClusterService;
 use super::problems;
@@ -11,49 +11,50 @@ use std::collections::BTreeMap;
 impl ClusterService {
     /// The status, with the problems that need attention.
     pub(super) async fn cluster_status(&self) -> v1::StatusResponse {
-        let reports = self.reporter().reports().await;
-        let message = self.state().read(|system| self.status_message(system, &reports)).unwrap_or_default();
+        let reports = self.reporter.reports().await;
+        let message = self.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
         let mut message = v1::StatusResponse {
-            cluster_id: self.drain.gateway.cluster().to_string(),
-            node: self.me().get(),
+            cluster_id: self.gateway.cluster().to_string(),
+            node: self.me.get(),
             ..message
         };
         message.problems = problems::problems(&message);
         message
     }
 
-    fn status_message(&self, system: &System, reports: &Reports) -> v1::StatusResponse {
+    fn build_status(&self, system: &System, reports: &Reports) -> v1::StatusResponse {
         let records = system.nodes();
         let namespaces = system.namespaces().into_iter();
         let names: BTreeMap<_, _> = namespaces.map(|n| (n.id, n.name.to_string())).collect();
         let all: Vec<NodeId> = records.iter().map(|record| record.node).collect();
-        let voters = self.drain.registry.group(GroupId::SYSTEM).map(|group| group.members().voting_nodes());
+        let voters = self.registry.group(GroupId::SYSTEM).map(|group| group.members().voting_nodes());
         let wanted = system.system_voters(&voters.unwrap_or_default());
-        let mut groups = vec![group_message(GroupId::SYSTEM, String::new(), &all, &wanted, reports)];
+        let mut groups = vec![group_to_proto(GroupId::SYSTEM, String::new(), &all, &wanted, reports)];
         for placement in system.groups() {
             let group = placement.group;
-            let on: Vec<NodeId> = all.iter().copied().filter(|node| system.is_on(group, *node)).collect();
+            let on: Vec<NodeId> =
+                all.iter().copied().filter(|node| system.has_replica_on(group, *node)).collect();
             let name = names.get(&placement.namespace).cloned().unwrap_or_default();
             let wanted = system.voters_of(group).unwrap_or_default();
             groups.push(v1::Group {
                 moving: system.moves().contains_key(&group),
-                ..group_message(group, name, &on, wanted, reports)
+                ..group_to_proto(group, name, &on, wanted, reports)
             });
         }
         v1::StatusResponse {
-            nodes: records.iter().map(|record| self.node_message(system, record, reports)).collect(),
+            nodes: records.iter().map(|record| self.node_to_proto(system, record, reports)).collect(),
             groups,
             namespaces: u32::try_from(names.len()).unwrap_or(u32::MAX),
             ..v1::StatusResponse::default()
         }
     }
 
-    fn node_message(&self, system: &System, record: &NodeRecord, reports: &Reports) -> v1::Node {
-        let report = reports.of(record.node);
+    fn node_to_proto(&self, system: &System, record: &NodeRecord, reports: &Reports) -> v1::Node {
+        let report = reports.get(record.node);
         let drain = system.drain().filter(|drain| drain.node == record.node);
         let ends =
-            drain.map(|drain| drain.until.get().saturating_sub(self.reporter().status.wall_clock().get()));
-        let silent = self.drain.handover.liveness.heard(record.node).map(|at| at.elapsed());
+            drain.map(|drain| drain.until.get().saturating_sub(self.reporter.status.wall_clock().get()));
+        let silent = self.handover.liveness.last_heartbeat_at(record.node).map(|at| at.elapsed());
         v1::Node {
             id: record.node.get(),
             incarnation: format!("{:x}", record.incarnation.get()),
@@ -72,22 +73,22 @@ impl ClusterService {
             zone: system.zone(record.node).to_owned(),
             leaving: system.is_leaving(record.node),
             draining: drain.is_some(),
-            drain_ends_ms: ends.unwrap_or_default(),
-            unready: report.map(|r| r.unready.clone()).unwrap_or_default(),
+            drain_remaining_ms: ends.unwrap_or_default(),
+            not_ready_reason: report.map(|r| r.not_ready_reason.clone()).unwrap_or_default(),
             data_lost: reports.has_lost_data(record.node),
-            silent_ms: silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
+            since_last_contact_ms: silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
         }
     }
 }
 
-/// The median of what the replicas say, so that one wrong clock says nothing.
+/// The lower median. Used for the replicas' time offsets, so that a single wrong clock does not affect the result.
 fn lower_median(values: impl Iterator<Item = u64>) -> u64 {
     let mut values: Vec<u64> = values.collect();
     values.sort_unstable();
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
 }
 
-fn group_message(
+fn group_to_proto(
     id: GroupId,
     namespace: String,
     nodes: &[NodeId],
@@ -120,7 +121,7 @@ fn group_message(
         commit_index,
         replicas: nodes.iter().map(message).collect(),
         machine_version: newest.map_or(0, |r| r.machine_version),
-        wanted: wanted.iter().map(|node| node.get()).collect(),
+        target_voters: wanted.iter().map(|node| node.get()).collect(),
         moving: false,
         time_ahead_ms: lower_median(known.iter().map(|r| r.time_ahead_ms)),
         dead_letters_full: newest.map(|r| r.dead_letters_full.clone()).unwrap_or_default(),

@@ -1,8 +1,8 @@
-//! Leaders that are moved on request.
+//! Leadership transfers that an operator requests, and the plan for rebalancing leaders and replicas.
 
 use super::ClusterService;
 use super::reports::Reports;
-use crate::leader::balancing::preferred;
+use crate::leader::balancing::preferred_leader;
 use quorate_machine::System;
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::v1;
@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long the next leader may take.
-const HAND_OVER_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for the new leader to take over.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ClusterService {
     /// The node that leads a group.
@@ -20,31 +20,32 @@ impl ClusterService {
     /// `INVALID_ARGUMENT` for an unknown group; `NO_QUORUM` if it has no leader.
     pub(super) async fn leader_of(&self, group: GroupId) -> Result<NodeId, Refusal> {
         let known =
-            group == GroupId::SYSTEM || self.state().read(|s| s.voters_of(group).is_some()) == Some(true);
+            group == GroupId::SYSTEM || self.state.read(|s| s.voters_of(group).is_some()) == Some(true);
         if !known {
-            let text = format!("there is no group {group}: `quorate cluster status` lists them");
-            return Err(Refusal::new(Reason::InvalidArgument, text));
+            let text = format!("group {group} does not exist: `quorate cluster status` lists the groups");
+            return Err(Refusal::invalid(text));
         }
-        let here = self.drain.registry.group(group).filter(|group| group.leadership().borrow().me);
+        let here = self.registry.group(group).filter(|group| group.leadership().borrow().me);
         if here.is_some() {
-            return Ok(self.me());
+            return Ok(self.me);
         }
-        let leader = self.reporter().reports().await.leader(group);
+        let leader = self.reporter.reports().await.leader(group);
         leader.ok_or_else(|| {
-            Refusal::new(Reason::NoQuorum, format!("nobody leads group {group} at this moment: ask again"))
+            Refusal::new(Reason::NoQuorum, format!("group {group} currently has no leader: try again"))
         })
     }
 
-    /// Hands over a group that this node leads, and returns its new leader. `to`: `None` for any node.
+    /// Transfers the leadership of a group that this node leads, and returns the new leader. If `to` is `None`, any
+    /// voter may take over.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a node that does not vote in the group; `NOT_LEADER` if this node does not lead it;
     /// `NO_QUORUM` if no node took over in time.
     pub(super) async fn transfer(&self, group: GroupId, to: Option<NodeId>) -> Result<NodeId, Refusal> {
-        let me = self.me();
-        let led = self.drain.registry.group(group).filter(|group| group.leadership().borrow().me);
+        let me = self.me;
+        let led = self.registry.group(group).filter(|group| group.leadership().borrow().me);
         let Some(led) = led else {
-            let text = format!("node {me} does not lead group {group} any more: ask again");
+            let text = format!("node {me} no longer leads group {group}: try again");
             return Err(Refusal::new(Reason::NotLeader, text));
         };
         if to == Some(me) {
@@ -55,28 +56,29 @@ impl ClusterService {
         if to.is_some_and(|to| !others.contains(&to)) || others.is_empty() {
             let names: Vec<String> = others.iter().map(ToString::to_string).collect();
             let text = format!(
-                "group {group} can be handed over to nodes {}: the others do not vote in it",
+                "leadership of group {group} can only be transferred to its other voters: nodes {}",
                 names.join(", ")
             );
-            return Err(Refusal::new(Reason::InvalidArgument, text));
+            return Err(Refusal::invalid(text));
         }
         let mut leadership = led.leadership();
-        self.drain.handover.to(&led, |voter| to.is_none_or(|to| voter.node == to)).await;
+        self.handover.to(&led, |voter| to.is_none_or(|to| voter.node == to)).await;
         let succeeded = leadership.wait_for(|now| !now.me && now.leader.is_some_and(|l| l.node != me));
-        match timeout(HAND_OVER_WITHIN, succeeded).await {
-            Ok(Ok(now)) => now.leader.map(|leader| leader.node).ok_or_else(|| nobody(group)),
-            Ok(Err(_)) | Err(_) => Err(nobody(group)),
+        match timeout(TRANSFER_TIMEOUT, succeeded).await {
+            Ok(Ok(now)) => now.leader.map(|leader| leader.node).ok_or_else(|| transfer_timed_out(group)),
+            Ok(Err(_)) | Err(_) => Err(transfer_timed_out(group)),
         }
     }
 }
 
-fn nobody(group: GroupId) -> Refusal {
-    let text = format!("nobody has taken group {group} over so far: `quorate cluster status` says who leads");
+fn transfer_timed_out(group: GroupId) -> Refusal {
+    let text = format!("no node has taken over group {group} yet: `quorate cluster status` shows its leader");
     Refusal::new(Reason::NoQuorum, text)
 }
 
-/// Leaders that should be elsewhere, so that nodes lead about as many groups each. Group 0 has little to do and stays.
-pub(crate) fn spread(system: &System, reports: &Reports) -> Vec<v1::LeaderMove> {
+/// The leadership transfers after which all nodes lead about the same number of groups. Group 0 has little load and is
+/// left out.
+pub(crate) fn plan_leader_moves(system: &System, reports: &Reports) -> Vec<v1::LeaderMove> {
     let draining = system.drain().map(|drain| drain.node);
     let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut moves = Vec::new();
@@ -84,17 +86,19 @@ pub(crate) fn spread(system: &System, reports: &Reports) -> Vec<v1::LeaderMove> 
         let group = placement.group;
         let Some(leader) = reports.leader(group) else { continue };
         let follows = |node: &NodeId| {
-            reports.follows(*node, group) && Some(*node) != draining && !system.is_leaving(*node)
+            reports.is_leader_or_follower(*node, group)
+                && Some(*node) != draining
+                && !system.is_leaving(*node)
         };
-        let able: Vec<NodeId> =
+        let candidates: Vec<NodeId> =
             system.voters_of(group).unwrap_or_default().iter().copied().filter(follows).collect();
-        // Where the shards of a namespace have their own preference, another one would not last.
-        let wanted = match preferred(system, group) {
-            Some(preferred) if able.contains(&preferred) => Some(preferred),
+        // If the shard has a preferred leader, automatic balancing would undo a transfer to any other node.
+        let wanted = match preferred_leader(system, group) {
+            Some(preferred) if candidates.contains(&preferred) => Some(preferred),
             Some(_) => None,
-            None => {
-                able.into_iter().min_by_key(|n| (led.get(n).copied().unwrap_or_default(), *n != leader, *n))
-            }
+            None => candidates
+                .into_iter()
+                .min_by_key(|n| (led.get(n).copied().unwrap_or_default(), *n != leader, *n)),
         };
         *led.entry(wanted.unwrap_or(leader)).or_default() += 1;
         if let Some(to) = wanted.filter(|to| *to != leader) {
@@ -104,8 +108,11 @@ pub(crate) fn spread(system: &System, reports: &Reports) -> Vec<v1::LeaderMove> 
     moves
 }
 
-/// Groups that move, and the one that moves next.
-pub(crate) fn moves(system: &System, reports: &Reports) -> (Vec<v1::ReplicaMove>, Option<v1::ReplicaMove>) {
+/// The replica moves in progress, and the move that is planned next.
+pub(crate) fn replica_moves(
+    system: &System,
+    reports: &Reports,
+) -> (Vec<v1::ReplicaMove>, Option<v1::ReplicaMove>) {
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
     let from = |group| system.placement(group).map(|placement| numbers(&placement.nodes));
     let message = |(group, to): (&GroupId, &Vec<NodeId>)| v1::ReplicaMove {
@@ -113,7 +120,7 @@ pub(crate) fn moves(system: &System, reports: &Reports) -> (Vec<v1::ReplicaMove>
         from: from(*group).unwrap_or_default(),
         to: numbers(to),
     };
-    let next = system.next_move(|node| reports.of(node).is_some()).map(|next| v1::ReplicaMove {
+    let next = system.next_move(|node| reports.get(node).is_some()).map(|next| v1::ReplicaMove {
         group: next.group.get(),
         from: numbers(&next.from),
         to: numbers(&next.to),

@@ -1,12 +1,13 @@
-//! The beginning of a consumer: its first request.
+//! Handles the first request of a `Consume` stream, which attaches a consumer to a subscription, and then runs the
+//! connection.
 
 use super::connection::Connection;
 use super::outbox::Outbox;
 use super::permit::Permit;
-use crate::auth::Checked;
-use crate::data::delivery::{Cutter, Seat};
-use crate::data::forwarder::{Numbering, Operation, answer_by};
-use crate::data::gateway::{Gateway, Running};
+use crate::auth::CachedCaller;
+use crate::data::delivery::{ConsumerChannel, MessageReader};
+use crate::data::forwarder::{Numbering, Operation, wait_for_answer};
+use crate::data::gateway::{Gateway, LocalGroup};
 use crate::data::quotas::{self, OpenStream};
 use quorate_machine::{ConsumerIdentity, ConsumerToken, Op};
 use quorate_types::{ConsumerId, Reason, Refusal, Rope, SessionId};
@@ -16,21 +17,21 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Status, Streaming};
 
-/// Who attaches to a node that is further behind is sent to another one.
-const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
+/// How long an attach waits for this node's replica to catch up. After that, the client is asked to use another node.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves one stream, from its first request to the detach.
 pub(super) async fn serve(
     gateway: Gateway,
     mut requests: Streaming<v1::ConsumeRequest>,
     outbox: Outbox,
-    caller: Checked,
+    caller: CachedCaller,
 ) {
     let first = tokio::select! {
         biased;
         () = outbox.tx.closed() => return,
         () = gateway.draining().cancelled_owned() => {
-            let refusal = Refusal::new(Reason::Unavailable, "the node is stopping: attach to another one");
+            let refusal = Refusal::new(Reason::Unavailable, "the node is stopping: attach to another node");
             return outbox.end(gateway.status(&refusal));
         }
         first = timeout_at(gateway.deadline(), requests.message()) => first,
@@ -54,39 +55,40 @@ pub(super) async fn serve(
     }
 }
 
-/// A consumer that the group has.
+/// A consumer whose attach has been committed by the shard.
 struct Attached {
-    running: Running,
-    seat: Seat,
-    cutter: Cutter,
+    running: LocalGroup,
+    channel: ConsumerChannel,
+    reader: MessageReader,
     consumer: ConsumerId,
     credit: u32,
     messages_max: u64,
-    /// The stream is one of those of its namespace.
-    open: OpenStream,
+    /// Counts the stream against the quotas of its namespace and user.
+    open_stream: OpenStream,
 }
 
 async fn attach(gateway: &Gateway, request: &v1::Attach, user: Option<&str>) -> Result<Attached, Refusal> {
     let deadline = gateway.deadline();
     let subscription = wire::subscription(&request.subscription)?;
-    let credit = credit(request.credit, gateway)?;
-    // What it will not be sent is for others.
+    let credit = validate_credit(request.credit, gateway)?;
+    // Do not lease more messages than will be sent, so that other consumers can have the rest.
     let wanted = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
     let credit = if wanted == 0 { credit } else { credit.min(wanted) };
     let identity = identity(request)?;
     let group = gateway.shard(&request.namespace, request.shard).await?.group;
-    let running = gateway.serving(group)?;
-    let open = gateway.quotas().open(quotas::whose(&wire::namespace(&request.namespace)?, user))?;
+    let running = gateway.serving_group(group)?;
+    let open_stream =
+        gateway.quotas().open_stream(quotas::quota_keys(&wire::namespace(&request.namespace)?, user))?;
     wait_deliverable(gateway, &running, deadline).await?;
-    let number = gateway.consumer_number();
-    // Before the group hears of it: the first leases may come before the answer.
-    let seat = running.delivery.seat(number);
+    let number = gateway.next_consumer_number();
+    // Register before submitting the attach, because the first leases can arrive before the answer.
+    let channel = running.delivery.register(number);
     let consumer = ConsumerId { session: SessionId::NONE, number };
-    let cutter = Cutter::new(running.delivery.replica()).for_subscription(subscription.clone());
+    let reader = MessageReader::new(running.delivery.replica()).for_subscription(subscription.clone());
     let op = Op::Attach { consumer, subscription, credit, priority: request.priority, identity };
     let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
     let answer = match running.forwarder.submit(operation) {
-        Ok(answer) => answer_by(answer, deadline, group).await,
+        Ok(answer) => wait_for_answer(answer, deadline, group).await,
         Err(refusal) => {
             running.delivery.forget(number);
             return Err(refusal);
@@ -97,10 +99,11 @@ async fn attach(gateway: &Gateway, request: &v1::Attach, user: Option<&str>) -> 
             let consumer = ConsumerId { session: answer.session, number };
             running.delivery.attached(consumer);
             let messages_max = request.messages_max;
-            Ok(Attached { running, seat, cutter, consumer, credit, messages_max, open })
+            Ok(Attached { running, channel, reader, consumer, credit, messages_max, open_stream })
         }
         Err(refusal) if refusal.is_retryable() => {
-            // It may be attached yet: the comparison then finds it without a connection.
+            // The attach may still be committed. Reconciliation then finds a consumer without a connection and detaches
+            // it.
             running.delivery.abandoned(number);
             Err(refusal)
         }
@@ -111,11 +114,11 @@ async fn attach(gateway: &Gateway, request: &v1::Attach, user: Option<&str>) -> 
     }
 }
 
-/// A credit within its limits.
+/// Validates a requested credit. 0 selects the default.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` beyond them.
-pub(super) fn credit(given: u32, gateway: &Gateway) -> Result<u32, Refusal> {
+/// `INVALID_ARGUMENT` if the credit exceeds the maximum.
+pub(super) fn validate_credit(given: u32, gateway: &Gateway) -> Result<u32, Refusal> {
     let max = gateway.limits().machine.credit_max;
     match given {
         0 => Ok(gateway.limits().credit_default),
@@ -127,29 +130,30 @@ pub(super) fn credit(given: u32, gateway: &Gateway) -> Result<u32, Refusal> {
     }
 }
 
-/// Who attaches; `None` when it does not say.
+/// The consumer's identity, or `None` if the request has none.
 fn identity(request: &v1::Attach) -> Result<Option<ConsumerIdentity>, Refusal> {
     if request.identity.is_empty() {
         return Ok(None);
     }
-    Ok(Some(ConsumerIdentity { token: token(&request.identity)?, epoch: request.epoch }))
+    Ok(Some(ConsumerIdentity { token: parse_consumer_token(&request.identity)?, epoch: request.epoch }))
 }
 
-/// The identity of a consumer.
+/// Parses the token that identifies a consumer across connections.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for one that is not as long as it must be: a short one may be drawn twice.
-pub(in crate::rpc) fn token(given: &[u8]) -> Result<ConsumerToken, Refusal> {
+/// `INVALID_ARGUMENT` if the token has the wrong length. Shorter tokens could collide.
+pub(in crate::rpc) fn parse_consumer_token(given: &[u8]) -> Result<ConsumerToken, Refusal> {
     given.try_into().map_err(|_| {
         let (given, wanted) = (given.len(), ConsumerIdentity::TOKEN_BYTES);
-        let text = format!("the identity has {given} bytes; it must have {wanted}, drawn at random");
+        let text = format!("the identity has {given} bytes; it must have {wanted} random bytes");
         Refusal::new(Reason::InvalidArgument, text)
     })
 }
 
-/// A node that has just started, or come back, may deliver as soon as the leader has answered a heartbeat, and its replica has what was
-/// confirmed: before that, what is leased to its consumers would lie there unsent until the leases end.
-async fn wait_deliverable(gateway: &Gateway, running: &Running, deadline: Instant) -> Result<(), Refusal> {
+/// Waits until this node may deliver: the leader has answered a recent heartbeat, and the local replica has all
+/// confirmed entries. Otherwise, after a start or a partition, messages leased to the consumer would remain unsent
+/// until their leases expire.
+async fn wait_deliverable(gateway: &Gateway, running: &LocalGroup, deadline: Instant) -> Result<(), Refusal> {
     let mut changed = gateway.liveness().changed();
     let deliverable = async {
         while !running.delivery.replica().may_deliver() {
@@ -159,14 +163,14 @@ async fn wait_deliverable(gateway: &Gateway, running: &Running, deadline: Instan
         }
     };
     timeout_at(deadline, deliverable).await.map_err(|_| {
-        let text = "this node has no touch with the leader: attach to another node, or try again";
+        let text = "this node cannot reach the shard's leader: attach to another node, or try again";
         Refusal::new(Reason::Unavailable, text)
     })?;
-    let soon = deadline.min(Instant::now() + CAUGHT_UP_WITHIN);
-    let current = Box::pin(gateway.current(running.forwarder.group(), soon)).await;
+    let catch_up_deadline = deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
+    let current = Box::pin(gateway.current_replica(running.forwarder.group(), catch_up_deadline)).await;
     current.map(drop).map_err(|_| {
         let text =
-            "this node has not caught up, or nobody can say with what: attach to another node, or try again";
+            "this node has not caught up with the shard's leader: attach to another node, or try again";
         Refusal::new(Reason::Unavailable, text)
     })
 }
@@ -178,14 +182,14 @@ async fn run(
     outbox: Outbox,
     permit: Permit,
 ) {
-    let Attached { running, seat, cutter, consumer, credit, messages_max, open } = attached;
+    let Attached { running, channel, reader, consumer, credit, messages_max, open_stream } = attached;
     let _count = gateway.metrics().consumer();
     let node = gateway.me().node.get();
     let first = v1::Attached { consumer: consumer.to_string(), node, credit };
     outbox.send(v1::ConsumeResponse { response: Some(Response::Attached(first)) }).await;
     let mut connection = Connection::new(
         (gateway.clone(), running.clone()),
-        (seat, cutter),
+        (channel, reader),
         (consumer, permit),
         outbox,
         messages_max,
@@ -193,7 +197,7 @@ async fn run(
     let end = connection.serve(requests).await;
     let written = connection.finish(end.map(|refusal: Refusal| -> Status { gateway.status(&refusal) }));
     running.delivery.ended(consumer, written);
-    drop(open);
+    drop(open_stream);
 }
 
 #[cfg(test)]
@@ -202,7 +206,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn an_identity_has_sixteen_bytes_or_is_not_given() {
+    fn identity_must_be_empty_or_sixteen_bytes() {
         let of = |bytes: &'static [u8]| {
             identity(&v1::Attach { identity: Bytes::from_static(bytes), epoch: 3, ..v1::Attach::default() })
         };

@@ -1,12 +1,16 @@
-//! One attached consumer: requests in, deliveries and answers out.
+//! The event loop of an attached consumer: reads its requests, and writes deliveries and settle results.
+//!
+//! The state machine *grants* messages to the consumer by leasing them. The connection queues the granted runs, reads
+//! their payloads and sends them. Granted messages are numbered per consumer (`granted_before`), so a single count says
+//! how many of them have been sent.
 
-use super::followed::Followed;
 use super::outbox::{Outbox, Outgoing};
 use super::permit::Permit;
+use super::traced::TracedMessages;
 use super::{attach, settle, unsent};
-use crate::data::delivery::{Cutter, Seat};
-use crate::data::forwarder::{Answer, Numbering, Operation, answer_by};
-use crate::data::gateway::{Gateway, Running};
+use crate::data::delivery::{ConsumerChannel, MessageReader};
+use crate::data::forwarder::{Answer, Numbering, Operation, wait_for_answer};
+use crate::data::gateway::{Gateway, LocalGroup};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
 use quorate_machine::{LeaseRun, Op};
@@ -19,51 +23,52 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tonic::{Status, Streaming};
 
-/// Bytes and messages of one response: large enough to be cheap, small enough to be read soon.
+/// Limits of one response, in bytes and messages. Large enough to be efficient, and small enough to keep latency low.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const RESPONSE_MESSAGES_MAX: u64 = 1_000;
-/// Settles that may be unanswered; while there are more, nothing is read from the connection.
+/// Maximum number of unanswered settle requests. At the limit, no more requests are read from the connection.
 const SETTLES_MAX: usize = 1_024;
-/// Messages that unanswered settles may name together; while there are more, nothing is read from the connection. A consumer never holds
-/// more than half of that. A few bytes can extend ten thousand leases: without this bound one consumer could fill the leader's queue with
-/// seconds of work, and everybody else would wait behind it.
-const NAMED_MAX: u64 = 20_000;
+/// Maximum total number of messages covered by unanswered settle requests. At the limit, no more requests are read from
+/// the connection. A consumer never holds more than half this many. A request of a few bytes can extend ten thousand
+/// leases, so without the limit one consumer could fill the leader's queue with seconds of work and delay all other
+/// clients.
+const SETTLING_MESSAGES_MAX: u64 = 20_000;
 
-/// So often it is looked whether a consumer that was sent all that it wants has done with it.
-const SHARE_EVERY: Duration = Duration::from_millis(250);
+/// How often to check whether a consumer that has reached its `messages_max` has settled all of its messages.
+const FINISHED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A consumer's connection.
 pub(super) struct Connection {
     gateway: Gateway,
-    running: Running,
+    running: LocalGroup,
     consumer: ConsumerId,
     permit: Permit,
     outbox: Outbox,
     granted: mpsc::Receiver<LeaseRun>,
     closed: oneshot::Receiver<Refusal>,
-    cutter: Cutter,
-    /// Granted and not sent, in order.
+    reader: MessageReader,
+    /// Runs that were granted but not yet sent, in order.
     runs: VecDeque<LeaseRun>,
     settles: FuturesOrdered<BoxFuture<'static, v1::Settled>>,
-    /// How many messages each of the settles names, and all of them together.
-    named: (VecDeque<u64>, u64),
-    /// The change of credit that is not done yet: one at a time, the client waits with what it says next.
-    crediting: Option<oneshot::Receiver<Answer>>,
+    /// The number of messages that each unanswered settle covers, and their total.
+    settling: (VecDeque<u64>, u64),
+    /// The credit change in flight. No further request is read until it completes.
+    pending_credit: Option<oneshot::Receiver<Answer>>,
     /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
-    extending: Option<oneshot::Receiver<Answer>>,
-    /// Answers that are to be sent, oldest first: no more than settles.
+    pending_extension: Option<oneshot::Receiver<Answer>>,
+    /// Responses other than deliveries that wait to be sent, oldest first. They count against `SETTLES_MAX`.
     answers: VecDeque<Response>,
-    /// How many of the messages granted to it are in responses that were handed to the outbox.
+    /// Number of granted messages, counted from the first, that have been passed to the outbox.
     queued: u64,
     /// Number of messages that may still be sent to the consumer.
-    left: u64,
+    remaining: u64,
     /// The credit was set to 0, because the consumer has stopped deliveries or has reached its `messages_max`.
-    has_enough: bool,
+    is_credit_zeroed: bool,
     flow: Flow,
-    /// The caller ended its side.
-    ended: bool,
-    /// Messages that it holds and that are followed.
-    followed: Followed,
+    /// The client has closed its side of the stream.
+    is_input_closed: bool,
+    /// The traced messages that the consumer holds.
+    traced: TracedMessages,
 }
 
 /// Whether deliveries are sent.
@@ -76,13 +81,13 @@ enum Flow {
     Resuming,
 }
 
-/// Why a connection is over: `None` in good order.
-type End = Option<Refusal>;
+/// The refusal that ended a connection, or `None` if it ended normally.
+type EndReason = Option<Refusal>;
 
 impl Connection {
     pub(super) fn new(
-        (gateway, running): (Gateway, Running),
-        (seat, cutter): (Seat, Cutter),
+        (gateway, running): (Gateway, LocalGroup),
+        (channel, reader): (ConsumerChannel, MessageReader),
         (consumer, permit): (ConsumerId, Permit),
         outbox: Outbox,
         messages_max: u64,
@@ -93,39 +98,41 @@ impl Connection {
             consumer,
             permit,
             outbox,
-            granted: seat.runs,
-            closed: seat.closed,
-            cutter,
+            granted: channel.runs,
+            closed: channel.closed,
+            reader,
             runs: VecDeque::new(),
             settles: FuturesOrdered::new(),
-            named: (VecDeque::new(), 0),
-            crediting: None,
-            extending: None,
+            settling: (VecDeque::new(), 0),
+            pending_credit: None,
+            pending_extension: None,
             answers: VecDeque::new(),
             queued: 0,
-            left: if messages_max == 0 { u64::MAX } else { messages_max },
-            has_enough: false,
+            remaining: if messages_max == 0 { u64::MAX } else { messages_max },
+            is_credit_zeroed: false,
             flow: Flow::Sending,
-            ended: false,
-            followed: Followed::default(),
+            is_input_closed: false,
+            traced: TracedMessages::default(),
         }
     }
 
     /// Serves the stream until it ends, and returns the reason.
-    pub(super) async fn serve(&mut self, mut requests: Streaming<v1::ConsumeRequest>) -> End {
+    pub(super) async fn serve(&mut self, mut requests: Streaming<v1::ConsumeRequest>) -> EndReason {
         loop {
-            if self.left == 0 || self.flow == Flow::Stopped {
-                self.say_enough();
+            if self.remaining == 0 || self.flow == Flow::Stopped {
+                self.zero_credit();
             }
-            if self.settles.is_empty() && self.answers.is_empty() && (self.ended || self.has_had_its_share())
+            if self.settles.is_empty()
+                && self.answers.is_empty()
+                && (self.is_input_closed || self.is_finished())
             {
                 return None;
             }
-            let may_read = !self.ended
-                && self.crediting.is_none()
-                && self.named.1 < NAMED_MAX
+            let may_read = !self.is_input_closed
+                && self.pending_credit.is_none()
+                && self.settling.1 < SETTLING_MESSAGES_MAX
                 && self.settles.len() + self.answers.len() < SETTLES_MAX;
-            let may_deliver = self.flow == Flow::Sending && self.left > 0;
+            let may_deliver = self.flow == Flow::Sending && self.remaining > 0;
             let has_output = !self.answers.is_empty() || (may_deliver && !self.runs.is_empty());
             tokio::select! {
                 biased;
@@ -137,13 +144,13 @@ impl Connection {
                 () = self.permit.changed() => if let Err(refusal) = self.permit.check() {
                     return Some(refusal);
                 },
-                answer = async { self.crediting.as_mut()?.await.ok() }, if self.crediting.is_some() => {
+                answer = async { self.pending_credit.as_mut()?.await.ok() }, if self.pending_credit.is_some() => {
                     if let Err(refusal) = self.credit_changed(answer) {
                         return Some(refusal);
                     }
                 }
                 Some(settled) = self.settles.next(), if !self.settles.is_empty() => {
-                    self.named.1 -= self.named.0.pop_front().unwrap_or_default();
+                    self.settling.1 -= self.settling.0.pop_front().unwrap_or_default();
                     self.gateway.metrics().settled(&settled);
                     self.answers.push_back(Response::Settled(settled));
                 }
@@ -152,14 +159,14 @@ impl Connection {
                     Ok(Some(v1::ConsumeRequest { request: Some(request) })) => if let Err(refusal) = self.request(request) {
                         return Some(refusal);
                     },
-                    Ok(Some(_)) => return Some(invalid("a request without content")),
-                    Ok(None) => self.ended = true,
+                    Ok(Some(_)) => return Some(invalid("the request is empty")),
+                    Ok(None) => self.is_input_closed = true,
                     // Only this node's own refusals have a reason. Any other error means that the client has disconnected.
                     Err(status) => return status.metadata().contains_key(REASON_KEY).then(|| refusal_of(&status)),
                 },
                 permit = self.outbox.tx.clone().reserve_owned(), if has_output => {
                     let Ok(permit) = permit else { return None };
-                    match self.output().await {
+                    match self.next_response().await {
                         Ok(Some(outgoing)) => {
                             self.queued = self.queued.max(outgoing.written);
                             drop(permit.send(outgoing));
@@ -169,15 +176,16 @@ impl Connection {
                     }
                 }
                 Some(run) = self.granted.recv(), if self.runs.is_empty() => self.take_runs(run),
-                // What it was sent may be settled by a commit, or be over, of which nothing is heard here.
-                () = sleep(SHARE_EVERY), if self.left == 0 => {}
+                // Poll, because the connection is not notified when a commit settles its messages or their leases
+                // expire.
+                () = sleep(FINISHED_CHECK_INTERVAL), if self.remaining == 0 => {}
             }
         }
     }
 
-    /// Ends the stream, and says how many messages were written to it.
+    /// Ends the stream and returns the number of messages that were written to it.
     pub(super) fn finish(self, status: Option<Status>) -> u64 {
-        // A caller that is still there will read what is queued; one that is gone has what was taken from the queue.
+        // A connected client will read everything that is queued. A disconnected one has at most what left the queue.
         let gone = self.outbox.tx.is_closed();
         let written = if gone { self.outbox.written() } else { self.queued };
         if let Some(status) = status {
@@ -190,48 +198,49 @@ impl Connection {
         self.runs.push_back(first);
         while let Ok(run) = self.granted.try_recv() {
             match self.runs.back_mut() {
-                Some(last) if follows(last, &run) => last.count += run.count,
+                Some(last) if is_continuation(last, &run) => last.count += run.count,
                 _ => self.runs.push_back(run),
             }
         }
     }
 
     /// Sets the credit to 0. Otherwise each settle would lease another message to this consumer, which would never be sent.
-    fn say_enough(&mut self) {
-        if !self.has_enough {
-            self.has_enough = self.submit(Op::SetCredit { consumer: self.consumer, credit: 0 }).is_ok();
+    fn zero_credit(&mut self) {
+        if !self.is_credit_zeroed {
+            self.is_credit_zeroed = self.submit(Op::SetCredit { consumer: self.consumer, credit: 0 }).is_ok();
         }
     }
 
-    /// The next response; answers before deliveries, they are what a publisher of results waits for.
-    async fn output(&mut self) -> Result<Option<Outgoing>, Refusal> {
+    /// Builds the next response. Answers have priority over deliveries, because the client may be waiting for a settle
+    /// result.
+    async fn next_response(&mut self) -> Result<Option<Outgoing>, Refusal> {
         if let Some(answer) = self.answers.pop_front() {
             let response = v1::ConsumeResponse { response: Some(answer) };
             return Ok(Some(Outgoing { response: Ok(response), written: 0 }));
         }
         if !self.running.delivery.replica().may_deliver() {
-            let text = "this node has lost touch with the leader: attach again, to another node";
+            let text = "this node has lost contact with the leader: attach to another node";
             return Err(Refusal::new(Reason::Unavailable, text));
         }
-        self.deliveries().await
+        self.next_deliveries().await
     }
 
-    /// A response full of messages, as far as there are some; `None` when what was granted is not kept any more.
-    async fn deliveries(&mut self) -> Result<Option<Outgoing>, Refusal> {
-        let most = RESPONSE_MESSAGES_MAX.min(self.left);
+    /// Builds a response with as many granted messages as fit. `None` if none of them is still leased and stored.
+    async fn next_deliveries(&mut self) -> Result<Option<Outgoing>, Refusal> {
+        let messages_max = RESPONSE_MESSAGES_MAX.min(self.remaining);
         let (mut messages, mut bytes, mut written) = (0_u64, 0_usize, 0_u64);
         let mut deliveries = Vec::new();
         while let Some(mut run) = self.next_run() {
-            let count = run.count.min(most - messages);
-            let cut = self.cutter.cut(run.topic, run.offset, count, RESPONSE_BYTES_MAX - bytes).await?;
-            for piece in cut.pieces {
+            let count = run.count.min(messages_max - messages);
+            let read = self.reader.read(run.topic, run.offset, count, RESPONSE_BYTES_MAX - bytes).await?;
+            for piece in read.runs {
                 let first_position = run.position + (piece.first() - run.offset);
-                self.followed.deliver(&self.gateway, first_position, &piece);
+                self.traced.deliver(&self.gateway, first_position, &piece);
                 messages += piece.end() - piece.first();
                 bytes += piece.bytes;
                 deliveries.push(v1::Delivery { first_position, attempt: run.attempt, run: Some(piece.run) });
             }
-            let done = cut.end - run.offset;
+            let done = read.end - run.offset;
             written = run.granted_before + done;
             if done < run.count {
                 run.position += done;
@@ -240,14 +249,14 @@ impl Connection {
                 run.granted_before += done;
                 self.runs.push_front(run);
             }
-            if messages >= most || bytes >= RESPONSE_BYTES_MAX || done < count {
+            if messages >= messages_max || bytes >= RESPONSE_BYTES_MAX || done < count {
                 break;
             }
         }
         if deliveries.is_empty() {
             return Ok(None);
         }
-        self.left -= messages;
+        self.remaining -= messages;
         self.gateway.metrics().delivered(messages);
         let lease_timeout = self.running.delivery.replica().lease_timeout(self.consumer).unwrap_or_default();
         let lease_timeout_ms = u64::try_from(lease_timeout.as_millis()).unwrap_or(u64::MAX);
@@ -257,19 +266,20 @@ impl Connection {
         Ok(Some(Outgoing { response: Ok(response), written }))
     }
 
-    /// Whether the consumer has reached its `messages_max` and holds no sent message. Unsent messages return when the stream ends.
-    fn has_had_its_share(&self) -> bool {
+    /// Whether the consumer has reached its `messages_max` and holds no sent message. Unsent messages are requeued when
+    /// the stream ends.
+    fn is_finished(&self) -> bool {
         let held = || self.running.delivery.replica().leases(self.consumer);
-        self.left == 0
+        self.remaining == 0
             && self.flow != Flow::Stopped
             && held().iter().all(|run| run.granted_before >= self.queued)
     }
 
-    /// The first of what waits that is still leased to this consumer. What waited for a slow reader until its lease ended is
-    /// another one's by now, or acked: it is not sent any more.
+    /// The first queued run that is still leased to this consumer. If the client reads so slowly that a lease expires
+    /// in the queue, the messages may since have been leased to another consumer or acked, so they are skipped.
     fn next_run(&mut self) -> Option<LeaseRun> {
         while let Some(run) = self.runs.pop_front() {
-            let mut held = self.running.delivery.replica().held(self.consumer, &run).into_iter();
+            let mut held = self.running.delivery.replica().still_leased(self.consumer, &run).into_iter();
             if let Some(first) = held.next() {
                 held.rev().for_each(|later| self.runs.push_front(later));
                 return Some(first);
@@ -281,7 +291,7 @@ impl Connection {
     fn request(&mut self, request: Request) -> Result<(), Refusal> {
         match request {
             Request::Attach(_) => {
-                Err(invalid("the consumer is attached already: one stream is one consumer"))
+                Err(invalid("the consumer is already attached: use one stream per consumer"))
             }
             Request::Settle(v1::Settle { id, settlements }) => {
                 self.settle(id, &settlements);
@@ -301,24 +311,26 @@ impl Connection {
                 if credit == 0 {
                     return Err(invalid("the credit is 0; it must be 1 or more"));
                 }
-                let credit = attach::credit(credit, &self.gateway)?;
+                let credit = attach::validate_credit(credit, &self.gateway)?;
                 if self.flow == Flow::Stopped {
                     self.flow = Flow::Resuming;
-                    self.has_enough &= self.left == 0;
+                    self.is_credit_zeroed &= self.remaining == 0;
                     self.extend_unsent();
                 }
-                let credit = if self.has_enough { 0 } else { credit };
+                let credit = if self.is_credit_zeroed { 0 } else { credit };
                 // The client receives no answer; it sees the effect in its deliveries.
                 let op = Op::SetCredit { consumer: self.consumer, credit };
-                self.submit(op).map(|answer| self.crediting = Some(answer))
+                self.submit(op).map(|answer| self.pending_credit = Some(answer))
             }
         }
     }
 
+    /// Handles the result of a credit change.
+    ///
     /// # Errors
     /// `UNAVAILABLE` if a credit that resumes deliveries was not set. The consumer would otherwise keep a credit of 0.
     fn credit_changed(&mut self, answer: Option<Answer>) -> Result<(), Refusal> {
-        self.crediting = None;
+        self.pending_credit = None;
         if self.flow != Flow::Resuming {
             return Ok(());
         }
@@ -330,29 +342,29 @@ impl Connection {
     /// Extends the leases of messages that are held back by `Stop`. The client cannot extend messages that it has not received, and
     /// an expired lease would use up an attempt.
     fn extend_unsent(&mut self) {
-        let in_flight = self.extending.as_mut().map(oneshot::Receiver::try_recv);
+        let in_flight = self.pending_extension.as_mut().map(oneshot::Receiver::try_recv);
         if matches!(in_flight, Some(Err(oneshot::error::TryRecvError::Empty))) {
             return;
         }
         let leases = self.running.delivery.replica().leases(self.consumer);
         let settlements = unsent::extensions(&leases, self.queued);
         if !settlements.is_empty() {
-            self.extending = self.submit(Op::Settle { consumer: self.consumer, settlements }).ok();
+            self.pending_extension = self.submit(Op::Settle { consumer: self.consumer, settlements }).ok();
         }
     }
 
     fn settle(&mut self, id: u64, given: &[v1::Settlement]) {
         self.gateway.metrics().settle_requested();
-        let spans = self.followed.settle(&self.gateway, given);
+        let spans = self.traced.settle(&self.gateway, given);
         let submitted = settle::settlements(given)
             .and_then(|settlements| self.submit(Op::Settle { consumer: self.consumer, settlements }));
-        let named = settle::named(given);
-        self.named.0.push_back(named);
-        self.named.1 += named;
+        let settling = settle::covered_messages(given);
+        self.settling.0.push_back(settling);
+        self.settling.1 += settling;
         let (deadline, group) = (self.gateway.deadline(), self.running.forwarder.group());
         self.settles.push_back(match submitted {
             Ok(answer) => Box::pin(async move {
-                let answer = answer_by(answer, deadline, group).await;
+                let answer = wait_for_answer(answer, deadline, group).await;
                 spans.end(answer.reply.as_ref().err());
                 settle::settled(id, answer)
             }),
@@ -366,8 +378,8 @@ impl Connection {
     }
 }
 
-/// Whether two runs are one.
-fn follows(last: &LeaseRun, next: &LeaseRun) -> bool {
+/// Whether `next` directly continues `last`, so that the two runs can be merged.
+fn is_continuation(last: &LeaseRun, next: &LeaseRun) -> bool {
     last.topic == next.topic
         && last.attempt == next.attempt
         && last.offset + last.count == next.offset

@@ -1,30 +1,33 @@
-//! `quorate.v1.Consumer`.
+//! `quorate.v1.Consumer`: the bidirectional stream on which a consumer receives and settles the messages of a
+//! subscription.
 
 mod attach;
 mod connection;
-mod followed;
 mod outbox;
 mod permit;
 mod settle;
+mod traced;
 mod unsent;
 
-pub(super) use attach::token;
+pub(super) use attach::parse_consumer_token;
 pub(super) use settle::{check_count, settlements};
 
 use super::caller;
 use crate::data::gateway::Gateway;
+use crate::net::{Admission, spawn_for_client};
 use futures::stream::BoxStream;
 use quorate_wire::v1::{self, consumer_server::Consumer};
+use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The service.
+/// Implements `quorate.v1.Consumer`.
 #[derive(Clone)]
 pub(crate) struct ConsumerService {
     gateway: Gateway,
 }
 
 impl ConsumerService {
-    /// Consumes through this gateway.
+    /// Creates a service that reaches the shards through `gateway`.
     pub(crate) fn new(gateway: Gateway) -> Self {
         Self { gateway }
     }
@@ -40,7 +43,11 @@ impl Consumer for ConsumerService {
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         let (outbox, responses) = outbox::outbox();
         let caller = caller(&request);
-        tokio::spawn(attach::serve(self.gateway.clone(), request.into_inner(), outbox, caller));
+        let admission = request.extensions().get::<Arc<Admission>>().cloned();
+        spawn_for_client(
+            admission,
+            attach::serve(self.gateway.clone(), request.into_inner(), outbox, caller),
+        );
         Ok(Response::new(Box::pin(responses)))
     }
 }

@@ -1,4 +1,4 @@
-//! Responses on their way to a consumer's connection.
+//! The queue of responses from a consumer's task to its gRPC stream. It tracks how many messages the stream has taken.
 
 use futures::Stream;
 use quorate_wire::v1;
@@ -7,35 +7,36 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-/// Responses that may wait: one being written, one ready behind it. More would only hide a slow reader.
+/// Capacity of the queue: one response being written and one ready. A longer queue would only hide a slow reader.
 const WAITING_MAX: usize = 2;
 
-/// One response, or the end.
+/// A response, or the status that ends the stream.
 pub(super) struct Outgoing {
     pub(super) response: Result<v1::ConsumeResponse, Status>,
-    /// How many messages of all that were granted to the consumer are written when this is; 0 when it carries none.
+    /// Total number of granted messages that have been written once this response is written. 0 if it has no messages.
     pub(super) written: u64,
 }
 
-/// The sending end.
+/// The sending end of the queue.
 pub(super) struct Outbox {
     pub(super) tx: mpsc::Sender<Outgoing>,
     written: Arc<AtomicU64>,
 }
 
 impl Outbox {
-    /// How many of the messages granted to the consumer were handed to its connection.
+    /// Number of granted messages that the gRPC stream has taken from the queue.
     pub(super) fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// Sends a response, behind all others.
+    /// Queues a response, and waits if the queue is full.
     pub(super) async fn send(&self, response: v1::ConsumeResponse) {
-        // Nobody listening is found out by whoever waits for requests.
+        // If the client has disconnected, the loop that reads its requests notices.
         drop(self.tx.send(Outgoing { response: Ok(response), written: 0 }).await);
     }
 
-    /// Ends the stream. Not waited for when the reader is slow: the task must go on to detach the consumer.
+    /// Ends the stream with `status`. Does not wait for a slow reader, because the caller must still detach the
+    /// consumer.
     pub(super) fn end(self, status: Status) {
         let Self { tx, written } = self;
         let last = Outgoing { response: Err(status), written: 0 };
@@ -48,7 +49,7 @@ impl Outbox {
     }
 }
 
-/// A new outbox and the stream that empties it.
+/// Creates an outbox and the response stream that reads from it.
 pub(super) fn outbox() -> (Outbox, impl Stream<Item = Result<v1::ConsumeResponse, Status>> + Send + 'static) {
     let (tx, rx) = mpsc::channel(WAITING_MAX);
     let written = Arc::new(AtomicU64::new(0));

@@ -1,33 +1,35 @@
-//! Whether who consumes still may.
+//! Checks that a consumer is still permitted to consume while its stream is open.
 
-use crate::auth::Checked;
+use crate::auth::CachedCaller;
 use futures::future::BoxFuture;
 use quorate_types::{Permission, Refusal};
 
-/// Of one consumer, for one subscription.
+/// The permission of one caller to consume one subscription.
 pub(super) struct Permit {
-    caller: Checked,
+    caller: CachedCaller,
     namespace: String,
     subscription: String,
-    /// Ends when it must be looked at again.
+    /// Completes when the permission must be checked again.
     changed: BoxFuture<'static, ()>,
 }
 
 impl Permit {
-    /// Not looked at yet.
-    pub(super) fn new(caller: Checked, namespace: String, subscription: String) -> Self {
+    /// Creates the permit without checking it. Call [`Self::check`] first.
+    pub(super) fn new(caller: CachedCaller, namespace: String, subscription: String) -> Self {
         Self { changed: caller.changed(), caller, namespace, subscription }
     }
 
+    /// Checks the permission.
+    ///
     /// # Errors
-    /// `PERMISSION_DENIED`, `UNAUTHENTICATED`.
+    /// `PERMISSION_DENIED` or `UNAUTHENTICATED`.
     pub(super) fn check(&mut self) -> Result<(), Refusal> {
         self.caller.check(Permission::Consume, &self.namespace, &self.subscription)?;
         self.changed = self.caller.changed();
         Ok(())
     }
 
-    /// Returns when it must be checked again. Nothing is lost when it is dropped.
+    /// Completes when the permission must be checked again. Cancel safe.
     pub(super) async fn changed(&mut self) {
         (&mut self.changed).await;
     }

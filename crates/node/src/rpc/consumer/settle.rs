@@ -1,26 +1,26 @@
-//! Settlements as clients write them, and their answers.
+//! Validates the settlements that a client sends, and builds the responses to them.
 
 use crate::data::forwarder;
 use quorate_machine::{Answer, Backoff, Settlement, Verdict};
 use quorate_types::{Limits, Reason, Refusal};
 use quorate_wire::{error_of, v1};
 
-/// Checks the settlements of a request.
+/// Validates the settlements of a request and converts them for the state machine.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` or `LIMIT_REACHED`, naming the first that is wrong.
+/// `INVALID_ARGUMENT`, naming the first invalid settlement, or `LIMIT_REACHED` if there are too many.
 pub(in crate::rpc) fn settlements(given: &[v1::Settlement]) -> Result<Vec<Settlement>, Refusal> {
     if given.is_empty() {
-        return Err(invalid("the settle has no settlements: give at least one"));
+        return Err(invalid("the settle has no settlements: send at least one"));
     }
     check_count(given.len())?;
     given.iter().enumerate().map(|(at, one)| settlement(at, one)).collect()
 }
 
-/// Settlements of one request: what one entry may do (DESIGN §6.8).
+/// Checks the number of settlements in a request. The limit bounds the work of applying one log entry.
 ///
 /// # Errors
-/// `LIMIT_REACHED`.
+/// `LIMIT_REACHED` if there are too many.
 pub(in crate::rpc) fn check_count(count: usize) -> Result<(), Refusal> {
     let max = Settlement::PER_OP_MAX;
     if count > max {
@@ -39,12 +39,12 @@ fn settlement(at: usize, given: &v1::Settlement) -> Result<Settlement, Refusal> 
         Ok(v1::Verdict::Release) => Verdict::Release,
         Ok(v1::Verdict::Unspecified) | Err(_) => {
             return Err(invalid(&format!(
-                "settlement {at} has no verdict: say ack, nack, reject, release or extend"
+                "settlement {at} has no verdict: use ack, nack, reject, release or extend"
             )));
         }
     };
     if given.delay_ms.is_some() && !matches!(verdict, Verdict::NackAfter { .. }) {
-        return Err(invalid(&format!("settlement {at} has a delay and is no nack: leave the delay out")));
+        return Err(invalid(&format!("settlement {at} has a delay but is not a nack: omit the delay")));
     }
     if given.last < given.first {
         let text = format!("settlement {at} ends at {} before it begins at {}", given.last, given.first);
@@ -57,19 +57,17 @@ fn nack_after(at: usize, delay_ms: u64) -> Result<Verdict, Refusal> {
     let max_ms = Backoff::DELAY_MAX.as_millis();
     let delay = u32::try_from(delay_ms).ok().filter(|ms| u128::from(*ms) <= max_ms);
     delay.map(|delay_ms| Verdict::NackAfter { delay_ms }).ok_or_else(|| {
-        invalid(&format!(
-            "settlement {at} asks for a delay of {delay_ms} ms; the limit is {max_ms} (7 days): ask for less"
-        ))
+        invalid(&format!("settlement {at} has a delay of {delay_ms} ms; the limit is {max_ms} ms (7 days)"))
     })
 }
 
-/// How many messages settlements name, as far as a consumer can hold them.
-pub(super) fn named(given: &[v1::Settlement]) -> u64 {
+/// Number of messages that the settlements cover. Each range counts as at most the number that a consumer can hold.
+pub(super) fn covered_messages(given: &[v1::Settlement]) -> u64 {
     let held_max = u64::from(Limits::default().credit_max);
     given.iter().map(|one| one.last.saturating_sub(one.first).saturating_add(1).min(held_max)).sum()
 }
 
-/// The answer to a settle.
+/// Converts the shard's answer to the response to a settle request.
 pub(super) fn settled(id: u64, answer: forwarder::Answer) -> v1::Settled {
     match answer.reply {
         Ok(Answer::Settled { results }) => {
@@ -78,14 +76,14 @@ pub(super) fn settled(id: u64, answer: forwarder::Answer) -> v1::Settled {
             v1::Settled { id, results: results.into_iter().map(result).collect(), error: None }
         }
         Ok(other) => {
-            let text = format!("unexpected answer {other:?}: a node of another version leads");
+            let text = format!("the leader runs an incompatible version (it answered {other:?})");
             refused(id, &Refusal::new(Reason::NotReady, text))
         }
         Err(refusal) => refused(id, &refusal),
     }
 }
 
-/// The answer to a settle that was not done.
+/// The response to a settle request that failed.
 pub(super) fn refused(id: u64, refusal: &Refusal) -> v1::Settled {
     v1::Settled { id, results: Vec::new(), error: Some(error_of(refusal, None)) }
 }
@@ -103,13 +101,13 @@ mod tests {
     }
 
     #[test]
-    fn settlements_name_no_more_than_a_consumer_holds() {
+    fn covered_messages_are_capped_at_the_maximum_credit() {
         let given = [one(5, 9, v1::Verdict::Ack), one(0, u64::MAX, v1::Verdict::Extend)];
-        assert_eq!(named(&given), 5 + 10_000);
+        assert_eq!(covered_messages(&given), 5 + 10_000);
     }
 
     #[test]
-    fn settlements_that_make_no_sense_are_refused() {
+    fn invalid_settlements_are_refused() {
         let reason = |given: &[v1::Settlement]| settlements(given).map_err(|r| r.reason);
         assert_eq!(reason(&[]), Err(Reason::InvalidArgument));
         assert_eq!(reason(&[one(2, 1, v1::Verdict::Ack)]), Err(Reason::InvalidArgument));

@@ -1,19 +1,19 @@
-//! `quorate.v1.Cluster`.
+//! Required permissions for the methods of `quorate.v1.Cluster`.
 
 use super::guarded;
-use crate::auth::Need::Everywhere;
+use crate::auth::Requirement::Global;
 use quorate_types::Permission::Administer;
 use quorate_wire::v1::{self, cluster_server::Cluster};
 
 guarded! {
     Cluster for dyn Cluster; {}
-    // Clients ask it to find out where they are.
+    // Clients call this to learn the layout of the cluster.
     status(StatusRequest) -> StatusResponse: |_m| [], None;
-    // It names the topics and subscriptions of all namespaces.
-    figures(FiguresRequest) -> FiguresResponse: |_m| [Everywhere(Administer)], None;
-    transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse: |m| [Everywhere(Administer)], Some(format!("group {}", m.group));
-    rebalance(RebalanceRequest) -> RebalanceResponse: |_m| [Everywhere(Administer)], Some(String::new());
-    drain(DrainRequest) -> DrainResponse: |m| [Everywhere(Administer)], Some(format!("node {}", m.node));
-    undrain(UndrainRequest) -> UndrainResponse: |m| [Everywhere(Administer)], Some(format!("node {}", m.node));
-    remove_node(RemoveNodeRequest) -> RemoveNodeResponse: |m| [Everywhere(Administer)], Some(format!("node {}", m.node));
+    // The statistics name the topics and subscriptions of all namespaces.
+    stats(StatsRequest) -> StatsResponse: |_m| [Global(Administer)], None;
+    transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse: |m| [Global(Administer)], Some(format!("group {}", m.group));
+    rebalance(RebalanceRequest) -> RebalanceResponse: |_m| [Global(Administer)], Some(String::new());
+    drain(DrainRequest) -> DrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node));
+    undrain(UndrainRequest) -> UndrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node));
+    remove_node(RemoveNodeRequest) -> RemoveNodeResponse: |m| [Global(Administer)], Some(format!("node {}", m.node));
 }

@@ -6,13 +6,13 @@ mod access;
 mod admin;
 mod backup;
 mod cluster;
-mod conversations;
+mod messaging;
 mod quotas;
 mod stream;
 
-use crate::auth::{Caller, LogLimit, Need};
+use crate::auth::{Caller, LogLimit, Requirement};
 pub(crate) use backup::AnyBackup;
-pub(crate) use conversations::{AnyConsumer, AnyPublisher, AnyReader, AnyRequests};
+pub(crate) use messaging::{AnyConsumer, AnyPublisher, AnyReader, AnyRequests};
 use quorate_types::Reason;
 use quorate_wire::{ConnectionInfo, refusal_of, status_of};
 use std::sync::LazyLock;
@@ -32,39 +32,41 @@ impl<S: ?Sized> Guarded<S> {
 /// # Errors
 /// `UNAUTHENTICATED` if the caller has no identity. So even a method that needs no permission is refused.
 fn caller<R>(request: &Request<R>) -> Result<Caller, Status> {
-    let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::NOBODY);
-    caller.checked().check_known().map_err(|refusal| status_of(&refusal))?;
+    let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::ANONYMOUS);
+    caller.with_cache().check_authenticated().map_err(|refusal| status_of(&refusal))?;
     Ok(caller.clone())
 }
 
+/// Checks that the caller has all required permissions.
+///
 /// # Errors
-/// The first need that is not met.
-fn check<'a>(caller: &Caller, needs: impl IntoIterator<Item = Need<'a>>) -> Result<(), Status> {
+/// The refusal for the first missing permission.
+fn check<'a>(caller: &Caller, needs: impl IntoIterator<Item = Requirement<'a>>) -> Result<(), Status> {
     needs.into_iter().try_for_each(|need| caller.check(need)).map_err(|refusal| status_of(&refusal))
 }
 
 /// The audit log quotes this much of a name, which has not been validated yet. Two valid names fit.
 const AUDITED_NAME_BYTES_MAX: usize = 512;
 
-/// Any user can cause refusals as fast as it can send requests.
-static REFUSED_ACTS: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+/// Rate limit for logging denied actions, which any user can cause as fast as it can send requests.
+static DENIED_LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
-/// An administrative act, for the log with the target `audit`.
-struct Act {
+/// An administrative action, which is logged with the target `audit`.
+struct AuditEvent {
     act: &'static str,
     on: String,
     caller: Caller,
     remote: Option<std::net::SocketAddr>,
 }
 
-impl Act {
-    /// `on`: what it is done to; `None` for what changes nothing.
+impl AuditEvent {
+    /// `on` is the object of the action. It is `None` for read-only calls, which are not logged.
     fn of<R>(act: &'static str, on: Option<String>, caller: &Caller, request: &Request<R>) -> Option<Self> {
         let remote = request.extensions().get::<ConnectionInfo>().map(|connection| connection.remote);
         Some(Self { act, on: on?, caller: caller.clone(), remote: remote.or_else(|| caller.remote()) })
     }
 
-    fn ended<T>(&self, outcome: &Result<T, Status>) {
+    fn log_outcome<T>(&self, outcome: &Result<T, Status>) {
         let Self { act, on, caller, remote } = self;
         let on = &on[..on.floor_char_boundary(AUDITED_NAME_BYTES_MAX)];
         let user = caller.user().unwrap_or("(anybody)");
@@ -73,7 +75,8 @@ impl Act {
             Ok(_) => tracing::info!(target: "audit", user, remote, act, on, "done"),
             Err(status) => {
                 let reason = refusal_of(status).reason;
-                let skipped = if reason == Reason::PermissionDenied { REFUSED_ACTS.allow() } else { Some(0) };
+                let skipped =
+                    if reason == Reason::PermissionDenied { DENIED_LOG_LIMIT.allow() } else { Some(0) };
                 if let Some(skipped) = skipped {
                     let reason = reason.code();
                     tracing::warn!(target: "audit", user, remote, act, on, reason, skipped, "not done");
@@ -83,13 +86,13 @@ impl Act {
     }
 }
 
-/// Makes the call that was checked, and says how an act ended.
+/// Runs `call` if the permission check succeeded, and writes the outcome to the audit log.
 ///
 /// # Errors
-/// What the check said, else what the call says.
+/// The error of the check, or else the error of the call.
 async fn guard<T>(
     checked: Result<(), Status>,
-    act: Option<Act>,
+    act: Option<AuditEvent>,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
     let done = match checked {
@@ -97,13 +100,14 @@ async fn guard<T>(
         Err(status) => Err(status),
     };
     if let Some(act) = act {
-        act.ended(&done);
+        act.log_outcome(&done);
     }
     done
 }
 
-/// `method(Request) -> Response: |message| needs, on;`, where `on` is what an administrative act is done to, and `None` for what
-/// changes nothing.
+/// Implements a service trait for [`Guarded`]. Each entry has the form `method(Request) -> Response: |message| needs,
+/// on;`. `needs` lists the required permissions. `on` is the object for the audit log, or `None` if the call is not
+/// logged.
 macro_rules! guarded {
     ($trait:ident for $service:ty; { $($more:tt)* } $($method:ident($request:ident) -> $response:ident: |$message:ident| $needs:expr, $on:expr;)*) => {
         #[tonic::async_trait]
@@ -116,7 +120,7 @@ macro_rules! guarded {
                 let caller = $crate::rpc::guards::caller(&request)?;
                 let (checked, act) = {
                     let $message = request.get_ref();
-                    let act = $crate::rpc::guards::Act::of(stringify!($method), $on, &caller, &request);
+                    let act = $crate::rpc::guards::AuditEvent::of(stringify!($method), $on, &caller, &request);
                     ($crate::rpc::guards::check(&caller, $needs), act)
                 };
                 $crate::rpc::guards::guard(checked, act, self.0.$method(request)).await

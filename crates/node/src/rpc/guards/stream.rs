@@ -10,7 +10,7 @@ use tonic::Status;
 
 type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
-/// Passes on `responses` while `permitted` succeeds, and then ends with its refusal.
+/// Forwards `responses` while `permitted` succeeds, and then ends with its refusal.
 ///
 /// `permitted` runs before the first response, and again whenever users or roles change or the caller's token expires.
 pub(super) fn while_permitted<T: Send + 'static>(
@@ -20,7 +20,7 @@ pub(super) fn while_permitted<T: Send + 'static>(
 ) -> Responses<T> {
     let revoked: BoxFuture<'static, Status> = Box::pin(async move {
         loop {
-            let changed = caller.checked().changed();
+            let changed = caller.with_cache().changed();
             if let Err(refusal) = permitted(&caller) {
                 return status_of(&refusal);
             }

@@ -36,6 +36,8 @@ pub(super) async fn serve(
     let request = Request::from_parts(head, Body::new(body));
     let answered = tokio::select! {
         biased;
+        // Stop at once: the calls of an evicted connection no longer count against the memory limit.
+        () = admission.evicted() => return,
         never = receive => never,
         answered = answer(services, request, respond, &admission) => answered,
     };
@@ -74,7 +76,7 @@ async fn send_body(
         });
         let frame = match next.await? {
             Some(Ok(frame)) => frame,
-            // Only the body of a call that another node serves can fail.
+            // Only the response body of a proxied call can fail.
             Some(Err(_)) => {
                 stream.send_reset(h2::Reason::INTERNAL_ERROR);
                 return Ok(());

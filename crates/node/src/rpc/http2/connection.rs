@@ -1,9 +1,11 @@
-//! The life of a client connection: identifying the client, accepting calls, keep-alive and closing.
+//! The life cycle of a client connection: identifying the client, accepting calls, keepalive and closing.
+//!
+//! A connection is *anonymous* until its first call with valid credentials, and *established* after that.
 
 use super::call::{self, Chunk};
 use super::gate::Gate;
-use crate::auth::{Access, AuthLayer, Authenticated, LastLogin, is_health_check};
-use crate::net::Admission;
+use crate::auth::{AccessControl, AuthLayer, Authenticated, LastLogin, is_health_check};
+use crate::net::{Admission, spawn_for_client};
 use futures::FutureExt;
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, RecvStream};
@@ -19,16 +21,18 @@ use tonic::codegen::http::Request;
 use tonic::service::Routes;
 use tower::Layer;
 
-/// With frames of 64 KiB, publishing large messages was 12 % slower.
+/// Maximum size of an HTTP/2 frame. With frames of 64 KiB, publishing large messages was 12 % slower.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
-/// The decoded size of a request's headers. gRPC clients commonly allow 8 KiB, and so much may be credentials.
+/// Maximum decoded size of a request's headers. gRPC clients commonly allow 8 KiB, and credentials alone may be that
+/// large.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// Each header takes about 100 bytes, even if it was sent as one. gRPC itself needs fewer than ten.
+/// Maximum number of headers. Each takes about 100 bytes of memory, even if it was compressed to one byte. gRPC itself
+/// needs fewer than ten.
 const HEADERS_MAX: usize = 64;
 
 /// After this many calls an anonymous client is asked to reconnect, before it reaches the allowance of the [`Gate`].
 const ANONYMOUS_CALLS_MAX: usize = 8;
-/// Calls of an anonymous connection at a time: one `Watch` and one `Check` of the health service.
+/// Maximum number of concurrent calls on an anonymous connection: one `Watch` and one `Check` of the health service.
 const ANONYMOUS_OPEN_CALLS_MAX: usize = 2;
 /// How long an anonymous client has to read its last responses.
 const LINGER: Duration = Duration::from_secs(1);
@@ -38,14 +42,18 @@ const LINGER: Duration = Duration::from_secs(1);
 pub(in crate::rpc) struct ClientServer {
     services: Authenticated<Routes>,
     /// `None` if authentication is off.
-    access: Option<Access>,
+    access: Option<AccessControl>,
     stop: CancellationToken,
 }
 
 impl ClientServer {
     /// When `stop` is cancelled, connections accept no new calls and close after their last one.
-    pub(in crate::rpc) fn new(routes: Routes, access: Option<Access>, stop: CancellationToken) -> Self {
-        Self { services: AuthLayer::of_clients(access.clone()).layer(routes.prepare()), access, stop }
+    pub(in crate::rpc) fn new(
+        routes: Routes,
+        access: Option<AccessControl>,
+        stop: CancellationToken,
+    ) -> Self {
+        Self { services: AuthLayer::for_clients(access.clone()).layer(routes.prepare()), access, stop }
     }
 
     /// Serves one connection until it closes.
@@ -58,13 +66,13 @@ impl ClientServer {
             last_login: LastLogin::default(),
             open_calls: Arc::new(()),
         };
-        if let Err(error) = client.serve(connection).await {
+        if let Err(error) = client.admission.run_in_turns(Box::pin(client.serve(connection))).await {
             tracing::debug!(remote = %client.info.remote, %error, "a client connection failed");
         }
     }
 }
 
-/// One connection.
+/// The state of one client connection.
 struct Client {
     server: ClientServer,
     info: ConnectionInfo,
@@ -147,7 +155,7 @@ impl Client {
         }
         let (services, admission) = (self.server.services.clone(), Arc::clone(&self.admission));
         let open_call = Arc::clone(&self.open_calls);
-        tokio::spawn(async move {
+        spawn_for_client(Some(Arc::clone(&admission)), async move {
             call::serve(services, request, respond, admission).await;
             drop(open_call);
         });

@@ -1,8 +1,9 @@
 //! Limits the HTTP/2 frames of an anonymous connection.
 //!
-//! `h2` reads all frames that have arrived before it returns the first request, and allocates memory for each. Until the connection is
-//! established, the gate passes on one request at a time, within a small allowance. A client with valid credentials is not affected:
-//! they are in its first request, and the rest of its data waits in the socket until they are checked.
+//! `h2` reads all frames that have arrived before it returns the first request, and allocates memory for each. Until
+//! the connection is established (its client has authenticated), the gate lets through one request at a time, within a
+//! small allowance of bytes. A client with valid credentials is not affected: they are in its first request, and the
+//! rest of its data waits in the socket until they are checked.
 
 use crate::net::{Admission, Charge};
 use quorate_wire::Connection;
@@ -18,7 +19,7 @@ const ALLOWANCE_BYTES: usize = 12 << 10;
 /// Roughly what `h2` allocates for a stream or a queued frame, whatever its size.
 const QUEUED_FRAME_BYTES: usize = 256;
 
-/// The length of the text that starts a connection (RFC 9113 §3.4).
+/// The length of the connection preface (RFC 9113 §3.4).
 const PREFACE_BYTES: usize = 24;
 /// A frame starts with its length, type, flags and stream (RFC 9113 §4.1).
 const HEAD_BYTES: usize = 9;
@@ -43,7 +44,7 @@ pub(super) struct Gate {
 enum State {
     /// This many bytes of a frame's head have been received.
     ReadingHead(usize),
-    /// This many bytes of the head have been passed on.
+    /// This many bytes of the head have been passed to `h2`.
     PassingHead(usize),
     /// This many bytes of the frame remain.
     PassingPayload(usize),

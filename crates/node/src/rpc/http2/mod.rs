@@ -1,7 +1,7 @@
 //! Serves the gRPC calls of one client connection.
 //!
-//! This uses `h2` directly instead of tonic's server, which cannot limit memory: that server reads from a connection while its
-//! credentials are being checked, and does not tell how many received bytes wait in its buffers.
+//! This uses `h2` directly instead of tonic's server, which cannot limit memory: that server reads from a connection
+//! while its credentials are being checked, and does not expose how many received bytes are in its buffers.
 
 mod call;
 mod connection;

@@ -17,7 +17,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
-/// Received bytes of one connection that are not decoded yet. Enough for 16 publishes of the largest size at the same time.
+/// Maximum number of received but undecoded bytes per connection. Enough for 16 concurrent publishes of the maximum
+/// size.
 pub(super) const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 /// How long the node waits for the rest of a request. The largest publish, 4 MiB, takes this long at 70 kB/s.
@@ -104,7 +105,7 @@ pub(super) struct RequestBody {
 
 impl RequestBody {
     /// Accounts for a chunk that is passed to the service.
-    fn pass_on(&mut self, chunk: &[u8]) {
+    fn account_for_chunk(&mut self, chunk: &[u8]) {
         // This fails only if the stream is closed, and then `h2` has reopened the window itself.
         drop(self.flow_control.release_capacity(chunk.len()));
         let buffered = self.message.received + chunk.len();
@@ -142,7 +143,7 @@ impl http_body::Body for RequestBody {
         let error = match self.events.poll_recv(cx) {
             Poll::Ready(Some(Event::Data(bytes, charge))) => {
                 drop(charge);
-                self.pass_on(&bytes);
+                self.account_for_chunk(&bytes);
                 return Poll::Ready(Some(Ok(Frame::data(bytes))));
             }
             Poll::Ready(Some(Event::End)) => None,
@@ -196,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn message_boundaries_are_found_however_the_body_is_cut() {
+    fn message_boundaries_are_found_for_any_chunk_size() {
         let body = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x02d";
         for size in 1..=body.len() {
             let mut progress = MessageProgress::default();

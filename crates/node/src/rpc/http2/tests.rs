@@ -1,8 +1,8 @@
-//! Clients that start requests and do not finish them, on a connection in memory.
+//! Tests the limits on clients that start requests and do not finish them, using in-memory connections.
 
 use super::ClientServer;
 use super::request_body::{RECEIVE_TIMEOUT, UNREAD_BYTES_MAX};
-use crate::net::{Admissions, PortLimits};
+use crate::net::{ConnectionTable, PortLimits};
 use crate::observe::metrics::Connections;
 use bytes::Bytes;
 use futures::future::select_all;
@@ -11,6 +11,7 @@ use h2::client::{ResponseFuture, SendRequest};
 use quorate_wire::{CLIENT_BYTES_MAX, Connection, REASON_KEY};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -37,8 +38,17 @@ impl tonic::codec::Decoder for Skip {
     }
 }
 
+/// A method that responds with 1 MiB at once.
+const LARGE_RESPONSE: &str = "/quorate.v1.Reader/Read";
+/// The number of calls of [`LARGE_RESPONSE`] that have run.
+static LARGE_RESPONSES: AtomicUsize = AtomicUsize::new(0);
+
 /// A service that reads the whole request as tonic does, and then responds with a status only.
 async fn read_all(request: axum::extract::Request) -> axum::response::Response {
+    if request.uri().path() == LARGE_RESPONSE {
+        LARGE_RESPONSES.fetch_add(1, Relaxed);
+        return axum::response::Response::new(vec![0; 1 << 20].into());
+    }
     let mut messages = Streaming::new_request(Skip, request.into_body(), None, Some(CLIENT_BYTES_MAX));
     loop {
         match messages.message().await {
@@ -49,16 +59,16 @@ async fn read_all(request: axum::extract::Request) -> axum::response::Response {
     }
 }
 
-fn port(bytes_max: usize) -> Arc<Admissions> {
-    Admissions::new(PortLimits { bytes_max, ..PortLimits::new(100) }, Connections::default())
+fn port(bytes_max: usize) -> Arc<ConnectionTable> {
+    ConnectionTable::new(PortLimits { bytes_max, ..PortLimits::new(100) }, Connections::default())
 }
 
 /// Starts the server for one connection, and returns the client's socket.
-fn accept(port: &Arc<Admissions>) -> DuplexStream {
+fn accept(port: &Arc<ConnectionTable>) -> DuplexStream {
     let (client, socket) = tokio::io::duplex(64 << 10);
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let incoming = Box::pin(futures::stream::iter([Ok(Connection::new(socket, address))]));
-    let bound = quorate_wire::Bound { address, incoming };
+    let bound = quorate_wire::Listener { address, incoming };
     let port = crate::net::Port { bound, tls: None, admissions: Arc::clone(port) };
     let routes = Routes::from(axum::Router::new().fallback(read_all));
     let server = ClientServer::new(routes, None, CancellationToken::new());
@@ -70,8 +80,8 @@ fn accept(port: &Arc<Admissions>) -> DuplexStream {
     client
 }
 
-/// The task completes when the connection is closed.
-async fn connect(port: &Arc<Admissions>) -> (SendRequest<Bytes>, JoinHandle<()>) {
+/// Connects a client. The returned task completes when the connection is closed.
+async fn connect(port: &Arc<ConnectionTable>) -> (SendRequest<Bytes>, JoinHandle<()>) {
     let (client, connection) = h2::client::handshake(accept(port)).await.unwrap();
     (client, tokio::spawn(async { drop(connection.await) }))
 }
@@ -145,11 +155,11 @@ async fn unfinished_frame_counts_against_the_memory_limit() {
     let frames = b"\0\0\x03\x01\x04\0\0\0\x01\x83\x86\x84\x10\0\0\0\0\0\0\0\x01";
     socket.write_all(&[&preface_and_settings[..], frames].concat()).await.unwrap();
     socket.read_to_end(&mut Vec::new()).await.unwrap();
-    assert_eq!(started.elapsed().as_secs(), 0, "only a timeout closed it");
+    assert_eq!(started.elapsed().as_secs(), 0, "the memory limit, not a timeout, must close the connection");
 }
 
 #[tokio::test(start_paused = true)]
-async fn anonymous_connection_is_closed_when_it_sends_much() {
+async fn anonymous_connection_is_closed_when_it_exceeds_its_allowance() {
     let (mut client, closed) = connect(&port(usize::MAX)).await;
     let _call = start(&mut client, CHECK, 4 << 20, 16 << 10);
     timeout(RECEIVE_TIMEOUT / 10, closed).await.unwrap().unwrap();
@@ -164,8 +174,10 @@ async fn anonymous_connection_may_have_two_calls_open() {
 
 #[tokio::test(start_paused = true)]
 async fn health_is_answered_at_the_connection_limit() {
-    let port =
-        Admissions::new(PortLimits { established_max: 0, ..PortLimits::new(100) }, Connections::default());
+    let port = ConnectionTable::new(
+        PortLimits { established_max: 0, ..PortLimits::new(100) },
+        Connections::default(),
+    );
     let (mut client, _) = connect(&port).await;
     assert_eq!(code(start(&mut client, UNARY, 0, 0).0).await, Code::Unavailable);
     let (response, mut body) = start(&mut client, CHECK, 0, 0);
@@ -177,7 +189,23 @@ async fn health_is_answered_at_the_connection_limit() {
 async fn client_that_stops_answering_pings_is_disconnected() {
     let (mut client, mut connection) = h2::client::handshake(accept(&port(usize::MAX))).await.unwrap();
     let _call = start(&mut client, STREAMING, 0, 0);
-    assert!(timeout(RECEIVE_TIMEOUT, &mut connection).await.is_err(), "it answers pings while it is polled");
+    assert!(
+        timeout(RECEIVE_TIMEOUT, &mut connection).await.is_err(),
+        "a client that answers pings must stay connected"
+    );
     tokio::time::sleep(RECEIVE_TIMEOUT).await;
     drop(timeout(RECEIVE_TIMEOUT, connection).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_of_an_evicted_connection_do_not_run() {
+    let (mut client, closed) = connect(&port(4 << 20)).await;
+    let (response, mut body) = start(&mut client, UNARY, 0, 0);
+    body.send_data(Bytes::new(), true).unwrap();
+    assert_eq!(code(response).await, Code::Ok);
+
+    let _calls: Vec<_> = (0..50).map(|_| start(&mut client, LARGE_RESPONSE, 0, 0)).collect();
+    timeout(RECEIVE_TIMEOUT / 2, closed).await.unwrap().unwrap();
+    let responses = LARGE_RESPONSES.load(Relaxed);
+    assert!(responses <= 5, "{responses} responses of 1 MiB were built, with a limit of 4 MiB");
 }

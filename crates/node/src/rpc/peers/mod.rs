@@ -1,41 +1,41 @@
-//! `quorate.peer.v1.Peers`: everything between nodes that is not Raft.
+//! `quorate.peer.v1.Peers`: all calls between nodes other than Raft, such as registration, heartbeats and forwarded
+//! operations.
 
 pub(super) mod forward;
 
-use crate::cluster::formation::{PeerList, list_texts, peer_of, record_of};
+use crate::cluster::formation::{PeerList, format_peer_list, record_from_proto, record_to_proto};
 use crate::cluster::identity::Identity;
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::has_fresh_quorum;
 use crate::cluster::state::ClusterState;
-use crate::data::forwarder::encode_reply;
 use crate::data::gateway::Gateway;
 use crate::data::inboxes::Inboxes;
 use crate::data::pressure::{Pressure, Shortage};
 use crate::rpc::cluster::reports::report;
-use crate::rpc::cluster::stats::stats_message;
+use crate::rpc::cluster::stats::stats_to_proto;
 use crate::rpc::node_status::NodeStatus;
 use forward::{ForwardStream, forward};
 use quorate_consensus::{Group, Registry};
-use quorate_machine::{NodeRecord, Op};
-use quorate_types::probe::{self, Fact};
+use quorate_machine::{NodeRecord, Op, entry};
+use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::{self, peers_server::Peers};
 use quorate_wire::{status_of, voter};
 use std::sync::{Arc, OnceLock};
 use tonic::{Request, Response, Status, Streaming};
 
-/// What a node says of itself before and after it serves.
+/// Implements `quorate.peer.v1.Peers`. Until the node belongs to a cluster, it answers only `Identify`.
 #[derive(Clone)]
 pub(crate) struct PeersService {
     me: NodeRecord,
     list: Arc<PeerList>,
-    /// The identity, from the moment that it names a cluster: long before this node serves. A peer that asks in between must not take
-    /// it for empty.
+    /// The node's identity. It is set as soon as it names a cluster, long before the node serves, so that a peer that
+    /// asks in between does not mistake this node for an empty one.
     identity: Arc<OnceLock<Identity>>,
     serving: Arc<OnceLock<Serving>>,
 }
 
-/// What other nodes ask for, once this node belongs to a cluster.
+/// The components that serve peer calls once this node belongs to a cluster.
 pub(crate) struct Serving {
     pub(crate) gateway: Gateway,
     pub(crate) inboxes: Inboxes,
@@ -47,54 +47,61 @@ pub(crate) struct Serving {
 }
 
 impl PeersService {
-    /// Says only who it is, until [`Self::serve`].
+    /// Creates a service that answers only `Identify` until [`Self::serve`] is called.
     pub(crate) fn new(me: NodeRecord, list: PeerList) -> Self {
         Self { me, list: Arc::new(list), identity: Arc::default(), serving: Arc::default() }
     }
 
-    /// Tells peers to which cluster this node belongs, if the identity names one.
-    pub(crate) fn identified(&self, identity: &Identity) {
+    /// Makes `Identify` report this node's cluster, if the identity names one.
+    pub(crate) fn set_identity(&self, identity: &Identity) {
         if identity.cluster.is_some() {
-            // The cluster never changes while the node runs: a second call says the same.
+            // The cluster never changes while the node runs, so a second call has the same value.
             drop(self.identity.set(identity.clone()));
         }
     }
 
-    /// The node belongs to a cluster.
+    /// Starts serving all calls. Called when the node belongs to a cluster.
     pub(crate) fn serve(&self, serving: Serving) {
-        // Belonging to a cluster happens once.
+        // A node joins a cluster only once.
         drop(self.serving.set(serving));
     }
 
-    /// Checks that a call is for this node and comes from a member of the cluster. Returns the node that calls.
-    fn serving(&self, link: Option<&peer::Link>) -> Result<(&Serving, NodeId), Status> {
-        let refuse = |reason, text: String| status_of(&Refusal::new(reason, text));
-        let serving = self.serving.get().ok_or_else(|| {
-            refuse(Reason::NotReady, "the node does not belong to a cluster yet".to_owned())
-        })?;
-        let link =
-            link.ok_or_else(|| refuse(Reason::InvalidArgument, "the request has no link".to_owned()))?;
-        let cluster = serving.gateway.cluster();
-        if link.cluster_id != cluster.to_string() {
-            let text = format!("the request is for cluster {}, this is {cluster}", link.cluster_id);
-            return Err(refuse(Reason::WrongCluster, text));
-        }
-        let me = serving.gateway.me();
-        if link.target.as_ref().map(voter) != Some(me) {
-            return Err(refuse(Reason::WrongIncarnation, format!("the request is not for {me}")));
-        }
-        let source = link.source.as_ref().map(voter);
-        let removed = source.filter(|source| {
-            serving.state.read(|system| system.removed(source.node)) == Some(Some(source.incarnation))
-        });
-        if let Some(removed) = removed {
-            return Err(refuse(
-                Reason::NodeRemoved,
-                format!("node {} was removed from the cluster", removed.node),
-            ));
-        }
-        Ok((serving, source.map_or(NodeId::new(0), |source| source.node)))
+    fn serving(&self) -> Result<&Serving, Status> {
+        self.serving
+            .get()
+            .ok_or_else(|| refuse(Reason::NotReady, "the node does not belong to a cluster yet"))
     }
+
+    /// Runs [`check_link`]. Returns the components and the calling node.
+    fn admit(&self, link: Option<&peer::Link>) -> Result<(&Serving, NodeId), Status> {
+        let serving = self.serving()?;
+        let caller = check_link(&serving.gateway, &serving.state, link).map_err(|r| status_of(&r))?;
+        Ok((serving, caller))
+    }
+}
+
+/// Checks that a call is addressed to this cluster and this incarnation of the node, and is not from a removed node.
+/// Returns the calling node.
+fn check_link(gateway: &Gateway, state: &ClusterState, link: Option<&peer::Link>) -> Result<NodeId, Refusal> {
+    let link = link.ok_or_else(|| Refusal::invalid("the request has no link"))?;
+    let (cluster, me) = (gateway.cluster(), gateway.me());
+    if link.cluster_id != cluster.to_string() {
+        let text = format!("the request is for cluster {}, but this is cluster {cluster}", link.cluster_id);
+        return Err(Refusal::new(Reason::WrongCluster, text));
+    }
+    if link.target.as_ref().map(voter) != Some(me) {
+        return Err(Refusal::new(Reason::WrongIncarnation, format!("the request is not for {me}")));
+    }
+    let Some(source) = link.source.as_ref().map(voter) else { return Ok(NodeId::new(0)) };
+    if state.read(|system| system.removed_incarnation(source.node)).flatten() == Some(source.incarnation) {
+        let text = format!("node {} was removed from the cluster", source.node);
+        return Err(Refusal::new(Reason::NodeRemoved, text));
+    }
+    Ok(source.node)
+}
+
+fn refuse(reason: Reason, text: impl Into<String>) -> Status {
+    status_of(&Refusal::new(reason, text))
 }
 
 #[tonic::async_trait]
@@ -106,15 +113,15 @@ impl Peers for PeersService {
         _: Request<peer::IdentifyRequest>,
     ) -> Result<Response<peer::IdentifyResponse>, Status> {
         let known = peer::IdentifyResponse {
-            self_: Some(peer_of(&self.me)),
-            configured_peers: list_texts(&self.list),
+            self_: Some(record_to_proto(&self.me)),
+            configured_peers: format_peer_list(&self.list),
             ..peer::IdentifyResponse::default()
         };
         Ok(Response::new(match self.identity.get() {
             None => known,
             Some(identity) => peer::IdentifyResponse {
                 cluster_id: identity.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
-                first_members: identity.first.iter().map(peer_of).collect(),
+                first_members: identity.first.iter().map(record_to_proto).collect(),
                 former_cluster_ids: identity.former_clusters.iter().map(ToString::to_string).collect(),
                 ..known
             },
@@ -126,31 +133,31 @@ impl Peers for PeersService {
         request: Request<peer::RegisterRequest>,
     ) -> Result<Response<peer::RegisterResponse>, Status> {
         let request = request.into_inner();
-        let refuse = |reason, text: String| status_of(&Refusal::new(reason, text));
-        let Some(serving) = self.serving.get() else {
-            return Err(refuse(Reason::NotReady, "the node does not belong to a cluster yet".to_owned()));
-        };
+        let serving = self.serving()?;
         let cluster = serving.gateway.cluster();
         if !request.cluster_id.is_empty() && request.cluster_id != cluster.to_string() {
-            let text = format!("the node belongs to cluster {}, this is {cluster}", request.cluster_id);
+            let text =
+                format!("the node belongs to cluster {}, but this is cluster {cluster}", request.cluster_id);
             return Err(refuse(Reason::WrongCluster, text));
         }
-        let record = request.node.as_ref().and_then(record_of);
-        let node =
-            record.ok_or_else(|| refuse(Reason::InvalidArgument, "the request names no node".to_owned()))?;
+        let record = request.node.as_ref().and_then(record_from_proto);
+        let node = record.ok_or_else(|| refuse(Reason::InvalidArgument, "the request names no node"))?;
         let deadline = serving.gateway.deadline();
-        let moved = serving.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
-        let op = if request.join || moved {
-            Op::JoinNode { node, zone: request.zone, new: request.join }
+        let zone_changed = serving.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
+        let op = if request.join || zone_changed {
+            Op::JoinNode { node, zone: request.zone, allow_new: request.join }
         } else {
             Op::RegisterNode { node }
         };
-        let registered = serving.gateway.call_of_node(GroupId::SYSTEM, op, deadline).await;
+        let registered = serving.gateway.call_as_node(GroupId::SYSTEM, op, deadline).await;
         registered.map_err(|r| status_of(&r))?;
         Ok(Response::new(peer::RegisterResponse {
             cluster_id: cluster.to_string(),
             placements: placements(&serving.state),
-            nodes: serving.state.read(|s| s.nodes().iter().map(peer_of).collect()).unwrap_or_default(),
+            nodes: serving
+                .state
+                .read(|s| s.nodes().iter().map(record_to_proto).collect())
+                .unwrap_or_default(),
         }))
     }
 
@@ -158,13 +165,8 @@ impl Peers for PeersService {
         &self,
         request: Request<Streaming<peer::ForwardRequest>>,
     ) -> Result<Response<ForwardStream>, Status> {
-        match self.serving.get() {
-            Some(serving) => forward(serving.gateway.clone(), request),
-            None => {
-                let refusal = Refusal::new(Reason::NotReady, "the node does not belong to a cluster yet");
-                Err(status_of(&refusal))
-            }
-        }
+        let Serving { gateway, state, .. } = self.serving()?;
+        Ok(Response::new(forward(gateway.clone(), state.clone(), request.into_inner())))
     }
 
     async fn heartbeat(
@@ -172,14 +174,14 @@ impl Peers for PeersService {
         request: Request<peer::HeartbeatRequest>,
     ) -> Result<Response<peer::HeartbeatResponse>, Status> {
         let request = request.into_inner();
-        let (serving, from) = self.serving(request.link.as_ref())?;
-        serving.gateway.liveness().hear(from, request.machine_version);
-        probe::tell(|| Fact::Heard { by: self.me.node, node: from });
+        let (serving, from) = self.admit(request.link.as_ref())?;
+        serving.gateway.liveness().record_heartbeat(from, request.machine_version);
+        simulation::record(|| Fact::HeartbeatReceived { by: self.me.node, node: from });
         let (disk, memory, slow) = (request.disk_low, request.memory_high, request.disk_slow);
-        serving.pressure.hear(from, Shortage { disk, memory, slow });
+        serving.pressure.record_node(from, Shortage { disk, memory, slow });
         let asked = request.groups.iter().filter_map(|g| serving.registry.group(GroupId::new(g.group)));
         Ok(Response::new(peer::HeartbeatResponse {
-            led: asked.filter_map(|group| led(serving, &group, from)).collect(),
+            led: asked.filter_map(|group| led_group(serving, &group, from)).collect(),
             clock_ms: serving.leader_clock.wall().get(),
         }))
     }
@@ -189,9 +191,8 @@ impl Peers for PeersService {
         request: Request<peer::ReadIndexRequest>,
     ) -> Result<Response<peer::ReadIndexResponse>, Status> {
         let request = request.into_inner();
-        let (serving, _) = self.serving(request.link.as_ref())?;
+        let (serving, _) = self.admit(request.link.as_ref())?;
         let id = GroupId::new(request.group);
-        let refuse = |reason, text: String| status_of(&Refusal::new(reason, text));
         let group = serving.registry.group(id);
         let group = group.ok_or_else(|| refuse(Reason::NotReady, format!("group {id} does not run here")))?;
         let term = group.leadership().borrow().term;
@@ -204,22 +205,22 @@ impl Peers for PeersService {
         request: Request<peer::ReplyRequest>,
     ) -> Result<Response<peer::ReplyResponse>, Status> {
         let request = request.into_inner();
-        let (serving, _) = self.serving(request.link.as_ref())?;
-        let malformed = || status_of(&Refusal::new(Reason::InvalidArgument, "the reply is malformed"));
+        let (serving, _) = self.admit(request.link.as_ref())?;
+        let malformed = || refuse(Reason::InvalidArgument, "the reply is malformed");
         let token = request.token[..].try_into().map_err(|_| malformed())?;
         let reply = prost::Message::decode(request.reply).map_err(|_| malformed())?;
         serving.inboxes.put(token, reply).map_err(|r| status_of(&r))?;
         Ok(Response::new(peer::ReplyResponse {}))
     }
 
-    async fn figures(
+    async fn stats(
         &self,
-        request: Request<peer::FiguresRequest>,
-    ) -> Result<Response<peer::FiguresResponse>, Status> {
+        request: Request<peer::StatsRequest>,
+    ) -> Result<Response<peer::StatsResponse>, Status> {
         let request = request.into_inner();
-        let (serving, _) = self.serving(request.link.as_ref())?;
-        let figures = prost::Message::encode_to_vec(&stats_message(&serving.status, request.limit));
-        Ok(Response::new(peer::FiguresResponse { figures: figures.into() }))
+        let (serving, _) = self.admit(request.link.as_ref())?;
+        let stats = prost::Message::encode_to_vec(&stats_to_proto(&serving.status, request.limit));
+        Ok(Response::new(peer::StatsResponse { stats: stats.into() }))
     }
 
     async fn propose(
@@ -227,50 +228,50 @@ impl Peers for PeersService {
         request: Request<peer::ProposeRequest>,
     ) -> Result<Response<peer::ProposeResponse>, Status> {
         let request = request.into_inner();
-        let (serving, _) = self.serving(request.link.as_ref())?;
-        let reply = serving.gateway.propose_for(GroupId::new(request.group), &request.envelope).await;
+        let (serving, _) = self.admit(request.link.as_ref())?;
+        let reply = serving.gateway.propose_for_peer(GroupId::new(request.group), &request.envelope).await;
         let reply = reply.map_err(|r| status_of(&r))?;
-        Ok(Response::new(peer::ProposeResponse { reply: encode_reply(&reply) }))
+        Ok(Response::new(peer::ProposeResponse { reply: entry::encode_reply(&reply) }))
     }
 
-    async fn look(
+    async fn query(
         &self,
-        request: Request<peer::LookRequest>,
-    ) -> Result<Response<peer::LookResponse>, Status> {
+        request: Request<peer::QueryRequest>,
+    ) -> Result<Response<peer::QueryResponse>, Status> {
         let request = request.into_inner();
-        let (serving, _) = self.serving(request.link.as_ref())?;
-        let unknown = || status_of(&Refusal::new(Reason::Upgrading, "this node does not know the question"));
-        let about = request.about.ok_or_else(unknown)?;
+        let (serving, _) = self.admit(request.link.as_ref())?;
+        let unknown = || refuse(Reason::Upgrading, "this node does not support the query");
+        let about = request.target.ok_or_else(unknown)?;
         let gateway = &serving.gateway;
-        let said = gateway.look_here(GroupId::new(request.group), &about, gateway.deadline()).await;
-        said.map(Response::new).map_err(|r| status_of(&r))
+        let response = gateway.query_local(GroupId::new(request.group), &about, gateway.deadline()).await;
+        response.map(Response::new).map_err(|r| status_of(&r))
     }
 
     async fn report(
         &self,
         request: Request<peer::ReportRequest>,
     ) -> Result<Response<peer::ReportResponse>, Status> {
-        let (serving, _) = self.serving(request.into_inner().link.as_ref())?;
+        let (serving, _) = self.admit(request.into_inner().link.as_ref())?;
         Ok(Response::new(report(&serving.status, &self.me)))
     }
 }
 
-/// What a leader answers for one of its groups; `None` when this node does not lead it, or cannot be sure that it still does.
-fn led(serving: &Serving, group: &Group, from: NodeId) -> Option<peer::LedGroup> {
+/// The heartbeat response for one group. `None` if this node is not its leader, or cannot be sure that it still is.
+fn led_group(serving: &Serving, group: &Group, from: NodeId) -> Option<peer::LedGroup> {
     let leadership = group.leadership().borrow().clone();
     let members = group.members();
-    // A node that the group has left would deliver what it knows, which is not what there is.
+    // A node that is no longer a member receives no entries, so it would deliver from stale state.
     if !members.voters.iter().chain(&members.learners).any(|member| member.node == from) {
         return None;
     }
-    let short = serving.pressure.blocks_publishes(serving.gateway.me().node, group);
+    let shortage = serving.pressure.blocks_publishes(serving.gateway.me().node, group);
     has_fresh_quorum(group, serving.gateway.liveness().session_timeout()).then(|| peer::LedGroup {
         group: group.id().get(),
         term: leadership.term,
         commit_index: *group.applied().borrow(),
         session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from)),
-        disk_low: short.disk,
-        memory_high: short.memory,
+        disk_low: shortage.disk,
+        memory_high: shortage.memory,
     })
 }
 
@@ -278,7 +279,7 @@ fn placements(state: &ClusterState) -> Vec<peer::Placement> {
     let placements = state.read(|s| s.groups()).unwrap_or_default();
     let message = |p: &quorate_machine::Placement| peer::Placement {
         group: p.group.get(),
-        first_voters: p.first_voters.iter().map(|v| quorate_wire::member(*v)).collect(),
+        first_voters: p.initial_voters.iter().map(|v| quorate_wire::member(*v)).collect(),
         nodes: p.nodes.iter().map(|n| n.get()).collect(),
     };
     placements.iter().map(message).collect()

@@ -1,4 +1,4 @@
-//! A request's body, of which the first message was looked at.
+//! A request body that lets the proxy read the first gRPC message without consuming it.
 
 use bytes::{Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -9,36 +9,36 @@ use std::task::{Context, Poll};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// A flag and a length come before a message.
+/// Each gRPC message starts with a compression flag and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 
-/// Gives what it had looked at first, then the rest.
-pub(super) struct Peeked {
-    /// As one piece: in whatever pieces it came, each would cost more to keep than it may have bytes.
-    seen: Bytes,
-    /// What ended the look, if it was no data.
+/// A request body that first replays the bytes that were peeked, then continues with the rest.
+pub(super) struct PeekableBody {
+    /// The peeked bytes, in one buffer. Keeping the original chunks could cost far more memory than their content.
+    peeked: Bytes,
+    /// The trailers or error that ended peeking, if any.
     last: Option<Result<Frame<Bytes>, Status>>,
     rest: Body,
 }
 
-impl Peeked {
+impl PeekableBody {
     pub(super) fn new(rest: Body) -> Self {
-        Self { seen: Bytes::new(), last: None, rest }
+        Self { peeked: Bytes::new(), last: None, rest }
     }
 
-    /// The first message, without its prefix; `None` when there is none, it is too large, or it is compressed: whoever serves the
-    /// call says so.
+    /// The first message, without its prefix. `None` if it is missing, too large or compressed; the service that
+    /// handles the call then reports the error.
     pub(super) async fn first_message(&mut self) -> Option<Bytes> {
         let mut bytes = BytesMut::new();
-        let length = self.look(&mut bytes).await;
-        self.seen = bytes.freeze();
-        length.map(|length| self.seen.slice(PREFIX_BYTES..PREFIX_BYTES + length))
+        let length = self.read_first_message(&mut bytes).await;
+        self.peeked = bytes.freeze();
+        length.map(|length| self.peeked.slice(PREFIX_BYTES..PREFIX_BYTES + length))
     }
 
-    /// Reads until the first message is there, and says how long that is.
-    async fn look(&mut self, bytes: &mut BytesMut) -> Option<usize> {
+    /// Reads until the first message is complete, and returns its length.
+    async fn read_first_message(&mut self, bytes: &mut BytesMut) -> Option<usize> {
         loop {
-            match length(bytes)? {
+            match message_length(bytes)? {
                 Some(length) if bytes.len() >= PREFIX_BYTES + length => return Some(length),
                 _ => {}
             }
@@ -57,15 +57,16 @@ impl Peeked {
     }
 }
 
-/// The length of a message that begins so; `None` inside until that is known, outside when it is nothing to look at.
-fn length(bytes: &[u8]) -> Option<Option<usize>> {
+/// The length of the message that starts with `bytes`. `Some(None)` if the prefix is incomplete. `None` if the message
+/// is compressed or too large.
+fn message_length(bytes: &[u8]) -> Option<Option<usize>> {
     let Some((prefix, _)) = bytes.split_at_checked(PREFIX_BYTES) else { return Some(None) };
     let [flag, length @ ..] = prefix else { return Some(None) };
     let length = <[u8; 4]>::try_from(length).ok().map(u32::from_be_bytes)? as usize;
     (*flag == 0 && length <= CLIENT_BYTES_MAX).then_some(Some(length))
 }
 
-impl HttpBody for Peeked {
+impl HttpBody for PeekableBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -73,8 +74,8 @@ impl HttpBody for Peeked {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if !self.seen.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.seen)))));
+        if !self.peeked.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.peeked)))));
         }
         if let Some(last) = self.last.take() {
             return Poll::Ready(Some(last));
@@ -86,11 +87,15 @@ impl HttpBody for Peeked {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.seen.is_empty() && self.last.is_none() && self.rest.is_end_stream()
+        self.peeked.is_empty() && self.last.is_none() && self.rest.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.seen.is_empty() && self.last.is_none() { self.rest.size_hint() } else { SizeHint::default() }
+        if self.peeked.is_empty() && self.last.is_none() {
+            self.rest.size_hint()
+        } else {
+            SizeHint::default()
+        }
     }
 }
 
@@ -100,8 +105,8 @@ mod tests {
     use futures::StreamExt;
     use futures::stream;
 
-    /// A body that comes in these pieces.
-    fn body(pieces: &[&'static [u8]]) -> Peeked {
+    /// A body that yields these chunks.
+    fn body(pieces: &[&'static [u8]]) -> PeekableBody {
         struct Pieces(stream::Iter<std::vec::IntoIter<Bytes>>);
         impl HttpBody for Pieces {
             type Data = Bytes;
@@ -114,10 +119,10 @@ mod tests {
             }
         }
         let pieces: Vec<Bytes> = pieces.iter().map(|piece| Bytes::from_static(piece)).collect();
-        Peeked::new(Body::new(Pieces(stream::iter(pieces))))
+        PeekableBody::new(Body::new(Pieces(stream::iter(pieces))))
     }
 
-    async fn all(mut body: Peeked) -> Vec<u8> {
+    async fn all(mut body: PeekableBody) -> Vec<u8> {
         let mut bytes = Vec::new();
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
             bytes.extend_from_slice(frame.unwrap().data_ref().unwrap());
@@ -126,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_message_is_seen_however_it_is_cut_and_comes_again() {
+    async fn first_message_is_peeked_and_replayed_for_any_chunking() {
         for pieces in [
             &[&b"\0\0\0\0\x03abc\0\0\0\0\x01d"[..]][..],
             &[b"\0\0", b"\0\0\x03a", b"", b"bc", b"\0\0\0\0\x01d"],
@@ -138,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_seen_goes_on_as_one_piece() {
+    async fn peeked_bytes_are_replayed_as_one_chunk() {
         let mut body = body(&[b"\0", b"\0\0", b"\0\x03a", b"b", b"c", b"d"]);
         body.first_message().await.unwrap();
         let first = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await.unwrap().unwrap();
@@ -147,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_message_is_left_to_who_serves_the_call() {
+    async fn invalid_first_message_is_replayed_unchanged() {
         for pieces in [&[&b"\x01\0\0\0\x01a"[..]][..], &[b"\0\xff\xff\xff\xff"], &[b"\0\0\0\0\x09cut"], &[]] {
             let mut body = body(pieces);
             assert_eq!(body.first_message().await, None);

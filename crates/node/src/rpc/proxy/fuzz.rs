@@ -1,7 +1,7 @@
-//! Fuzz targets of what is looked at of a call before it goes on: see docs/fuzzing.md.
+//! Fuzz targets for the proxy's inspection of a call's first message: see docs/development/fuzzing.md.
 
-use super::body::Peeked;
-use super::place::named_by;
+use super::body::PeekableBody;
+use super::target::parser_for;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame};
 use prost::Message as _;
@@ -18,7 +18,7 @@ const PATHS: [&str; 7] = [
     "Publisher/Publish",
     "Publisher/CloseSession",
     "Consumer/Consume",
-    "Backup/Copy",
+    "Backup/ExportShard",
     "Admin/CreateTopic",
     "Reader/Read",
     "Admin/ListNamespaces",
@@ -27,18 +27,18 @@ const PATHS: [&str; 7] = [
 #[test]
 fn fuzz_place() {
     run!(|source, seen| {
-        let path = format!("/quorate.v1.{}", source.one(&PATHS).unwrap());
-        let mut message = source.fields(|bytes| v1::PublishRequest::decode(bytes).is_ok());
-        seen.valid();
+        let path = format!("/quorate.v1.{}", source.choose(&PATHS).unwrap());
+        let mut message = source.protobuf_message(|bytes| v1::PublishRequest::decode(bytes).is_ok());
+        seen.count_valid();
         if source.flip() {
             source.damage(&mut message);
         }
-        let place = named_by(&path).and_then(|named| named(&message));
+        let target = parser_for(&path).and_then(|parse| parse(&message));
         if path.ends_with("/Publish") {
-            assert!(place.is_some() || v1::PublishRequest::decode(&message[..]).is_err());
+            assert!(target.is_some() || v1::PublishRequest::decode(&message[..]).is_err());
         }
-        seen.damaged(place.is_some());
-        let _ = named_by(&source.text());
+        seen.count_damaged(target.is_some());
+        let _ = parser_for(&source.text());
     });
 }
 
@@ -56,16 +56,16 @@ impl HttpBody for Pieces {
     }
 }
 
-/// Nothing is waited for: everything is there.
-fn now<T>(work: impl Future<Output = T>) -> T {
+/// Runs a future that must complete without waiting.
+fn poll_once<T>(work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     match work.as_mut().poll(&mut Context::from_waker(std::task::Waker::noop())) {
         Poll::Ready(done) => done,
-        Poll::Pending => panic!("the body waits for something"),
+        Poll::Pending => panic!("the body must not be pending"),
     }
 }
 
-async fn rest(mut body: Peeked) -> Vec<u8> {
+async fn rest(mut body: PeekableBody) -> Vec<u8> {
     let mut bytes = Vec::new();
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
         bytes.extend_from_slice(frame.unwrap().data_ref().unwrap());
@@ -73,7 +73,7 @@ async fn rest(mut body: Peeked) -> Vec<u8> {
     bytes
 }
 
-/// However a body comes, its first message is seen if there is one, and all of it goes on.
+/// However a body is split into chunks, peeking finds its first message and the complete body is replayed.
 #[test]
 fn fuzz_first_message() {
     run!(|source, seen| {
@@ -82,9 +82,9 @@ fn fuzz_first_message() {
         bytes.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
         bytes.extend(&message);
         bytes.extend(source.bytes(9));
-        seen.valid();
-        let whole = source.flip();
-        if !whole {
+        seen.count_valid();
+        let is_intact = source.flip();
+        if !is_intact {
             source.damage(&mut bytes);
         }
         let mut pieces = VecDeque::new();
@@ -94,11 +94,11 @@ fn fuzz_first_message() {
             pieces.push_back(Bytes::copy_from_slice(piece));
             left = after;
         }
-        let mut body = Peeked::new(Body::new(Pieces(pieces)));
-        let (first, peak) = peak_bytes(|| now(body.first_message()));
+        let mut body = PeekableBody::new(Body::new(Pieces(pieces)));
+        let (first, peak) = peak_bytes(|| poll_once(body.first_message()));
         assert!(peak <= 256 + 4 * bytes.len(), "{peak} bytes for {}", bytes.len());
-        assert!(!whole || first.as_deref() == Some(&message[..]));
-        seen.damaged(first.is_some());
-        assert_eq!(now(rest(body)), bytes);
+        assert!(!is_intact || first.as_deref() == Some(&message[..]));
+        seen.count_damaged(first.is_some());
+        assert_eq!(poll_once(rest(body)), bytes);
     });
 }

@@ -1,22 +1,23 @@
-//! Calls of clients about namespaces that have no replica on this node (DESIGN §6.12).
+//! Proxies client calls for shards that have no replica on this node.
 //!
-//! Every node takes every call. One that it cannot serve goes on to a node that can, as it came, over the peers' port, where the
-//! same services are; that node is then the lease's node. Which one can is said by the first message of the call: it names the
-//! namespace. Nodes that have a replica of everything look at no message.
+//! Every node accepts every call. The first message of a call names its namespace, which determines the nodes that can
+//! serve it. If this node cannot, it forwards the call unchanged to the peer port of one that can, where the same
+//! services run. A proxied consumer is attached to that other node. A node with a replica of every group does not
+//! inspect calls at all.
 
 mod body;
 #[cfg(test)]
 mod fuzz;
-mod place;
+mod target;
 
-use crate::auth::{Caller, PASSED};
+use crate::auth::{CALLER_HEADER, Caller};
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::rpc::deferred_service::DeferredService;
-use body::Peeked;
+use body::PeekableBody;
 use quorate_machine::{NodeRecord, System};
-use quorate_types::probe;
+use quorate_types::simulation;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::status_of;
 use std::convert::Infallible;
@@ -32,7 +33,7 @@ use tonic::server::NamedService;
 pub(crate) struct Proxy {
     gateway: Gateway,
     state: ClusterState,
-    /// Separate from the connections that heartbeats use, so that calls do not delay these.
+    /// Separate from the connections that heartbeats use, so that proxied calls do not delay heartbeats.
     connections: PeerPool,
     /// Whether this node has a serving replica of every group, so that it can serve every call.
     has_all_groups: AtomicBool,
@@ -43,7 +44,7 @@ impl Proxy {
         Self { gateway, state, connections, has_all_groups: AtomicBool::new(true) }
     }
 
-    /// Follows the placement of groups, until the node stops.
+    /// Keeps `has_all_groups` up to date with the placement of groups, until the node stops.
     pub(crate) async fn follow_placement(self: Arc<Self>) {
         let me = self.gateway.me().node;
         let has_all = move |system: &System| system.groups().iter().all(|placed| placed.nodes.contains(&me));
@@ -52,7 +53,7 @@ impl Proxy {
     }
 }
 
-/// A service of this node, or of another node that has the replica that a call needs.
+/// Wraps a service so that calls that need a replica on another node are forwarded to that node.
 #[derive(Clone)]
 pub(crate) struct Proxied<S> {
     inner: S,
@@ -94,10 +95,10 @@ where
             Some(proxy) => {
                 let proxy = Arc::clone(proxy);
                 Box::pin(async move {
-                    let (request, there) = direct(&proxy, request).await;
-                    match there {
+                    let (request, remote) = choose_node(&proxy, request).await;
+                    match remote {
                         None => inner.call(request).await,
-                        Some(there) => Ok(pass(&proxy, &there, request).await),
+                        Some(remote) => Ok(forward(&proxy, &remote, request).await),
                     }
                 })
             }
@@ -105,28 +106,36 @@ where
     }
 }
 
-/// The call again, and the node that is to serve it; `None`: this one.
-async fn direct(proxy: &Proxy, request: http::Request<Body>) -> (http::Request<Body>, Option<NodeRecord>) {
-    let Some(named) = place::named_by(request.uri().path()) else { return (request, None) };
+/// Peeks at the request and returns it together with the node that should serve it. `None` means this node.
+async fn choose_node(
+    proxy: &Proxy,
+    request: http::Request<Body>,
+) -> (http::Request<Body>, Option<NodeRecord>) {
+    let Some(parse) = target::parser_for(request.uri().path()) else { return (request, None) };
     let (head, body) = request.into_parts();
-    let mut body = Peeked::new(body);
-    let place = body.first_message().await.and_then(|message| named(&message));
-    let there = place.and_then(|place| proxy.gateway.nearest(&place.groups(&proxy.state)?));
-    (http::Request::from_parts(head, Body::new(body)), there)
+    let mut body = PeekableBody::new(body);
+    let call_target = body.first_message().await.and_then(|message| parse(&message));
+    let remote = call_target
+        .and_then(|call_target| proxy.gateway.node_with_replicas(&call_target.groups(&proxy.state)?));
+    (http::Request::from_parts(head, Body::new(body)), remote)
 }
 
-/// Has another node answer.
-async fn pass(proxy: &Proxy, there: &NodeRecord, mut request: http::Request<Body>) -> http::Response<Body> {
-    probe::sometimes("a call was passed on to a node with a replica");
+/// Forwards the request to another node and returns its response.
+async fn forward(
+    proxy: &Proxy,
+    remote: &NodeRecord,
+    mut request: http::Request<Body>,
+) -> http::Response<Body> {
+    simulation::reached("a call was passed on to a node with a replica");
     let unavailable = |why: String| {
         let text =
-            format!("node {} has what this is about and does not answer: {why}; try again", there.node);
+            format!("cannot forward the call to node {}, which has the shard: {why}; try again", remote.node);
         status_of(&Refusal::new(Reason::Unavailable, text)).into_http()
     };
     if proxy.gateway.is_draining() {
-        return unavailable("this one takes no calls now".to_owned());
+        return unavailable("this node is draining".to_owned());
     }
-    let mut channel = match proxy.connections.channel(&there.peer_address) {
+    let mut channel = match proxy.connections.channel(&remote.peer_address) {
         Ok(channel) => channel,
         Err(refusal) => return unavailable(refusal.to_string()),
     };
@@ -134,8 +143,8 @@ async fn pass(proxy: &Proxy, there: &NodeRecord, mut request: http::Request<Body
         return unavailable(error.to_string());
     }
     // The authentication layer has removed the header if the client sent one.
-    if let Some(caller) = request.extensions().get::<Caller>().and_then(Caller::passed_on) {
-        request.headers_mut().insert(PASSED, caller);
+    if let Some(caller) = request.extensions().get::<Caller>().and_then(Caller::to_header) {
+        request.headers_mut().insert(CALLER_HEADER, caller);
     }
     match GrpcService::<Body>::call(&mut channel, request).await {
         Ok(answer) => answer,

@@ -1,9 +1,9 @@
-//! Step 1: checks the caller's permissions and quotas.
+//! Step 1 of a publish: checks the caller's permissions and quotas.
 
 use super::request::{self, RequestInfo};
 use super::{Call, Pipeline};
 use crate::data::quotas::{self, Exceeded, OpenStream};
-use quorate_machine::QuotaOf;
+use quorate_machine::QuotaTarget;
 use quorate_types::Permission::{Consume, Publish};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::{self as wire, v1};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 /// The quotas that publishes of a caller to one namespace count against.
 pub(super) struct QuotaScope {
     namespace: String,
-    keys: Vec<QuotaOf>,
+    keys: Vec<QuotaTarget>,
     /// Counts a stream as open until it publishes to another namespace or ends.
     _open_stream: Option<OpenStream>,
 }
@@ -55,7 +55,9 @@ impl Pipeline {
         }
         let keys = self.quota_scope.as_ref().map_or(&[][..], |scope| &scope.keys);
         let quotas = self.gateway.quotas();
-        while let Err(Exceeded { refusal, wait }) = quotas.publish(keys, info.messages, info.message_bytes) {
+        while let Err(Exceeded { refusal, wait }) =
+            quotas.charge_publish(keys, info.messages, info.message_bytes)
+        {
             let retry_at = Instant::now() + wait;
             if retry_at > give_up_at {
                 return Err((refusal, Some(wait)));
@@ -72,17 +74,17 @@ impl Pipeline {
     /// Checks the permission for the namespace before anything counts against its quotas.
     fn enter_namespace(&self, request: &v1::PublishRequest) -> Result<QuotaScope, Refusal> {
         self.caller.check_namespace(&request.namespace).map_err(|refusal| match refusal.reason {
-            // The refused request does not use up its sequence number, and only this reason tells the client so. It opens
-            // another session, which is refused with PERMISSION_DENIED.
+            // The refused request does not use up its sequence number, and SESSION_NOT_FOUND is the only reason that
+            // signals this. The client then tries to open a new session, which is refused with PERMISSION_DENIED.
             Reason::PermissionDenied if self.call == Call::Stream && request.session != 0 => {
                 Refusal::new(Reason::SessionNotFound, refusal.message)
             }
             _ => refusal,
         })?;
-        let keys = quotas::whose(&wire::namespace(&request.namespace)?, self.caller.user());
+        let keys = quotas::quota_keys(&wire::namespace(&request.namespace)?, self.caller.user());
         let open_stream = match self.call {
             Call::Unary => None,
-            Call::Stream => Some(self.gateway.quotas().open(keys.clone())?),
+            Call::Stream => Some(self.gateway.quotas().open_stream(keys.clone())?),
         };
         Ok(QuotaScope { namespace: request.namespace.clone(), keys, _open_stream: open_stream })
     }

@@ -1,4 +1,4 @@
-//! Fuzz target for the requests of publishers: see docs/fuzzing.md.
+//! Fuzz target for the requests of publishers: see docs/development/fuzzing.md.
 
 use super::authorize::Denied;
 use super::encode::{Encoded, encode};
@@ -14,7 +14,7 @@ use quorate_wire::v1;
 
 fn messages(source: &mut Source<'_>) -> Vec<Bytes> {
     let message = |source: &mut Source<'_>| {
-        let mut bytes = source.fields(|bytes| v1::Message::decode(bytes).is_ok());
+        let mut bytes = source.protobuf_message(|bytes| v1::Message::decode(bytes).is_ok());
         if source.one_in(8) {
             source.damage(&mut bytes);
         }
@@ -29,11 +29,15 @@ fn request(source: &mut Source<'_>) -> v1::PublishRequest {
         messages: messages(source),
         mandatory: source.flip(),
     };
-    let commit = source.fields(|bytes| v1::Commit::decode(bytes).is_ok());
+    let commit = source.protobuf_message(|bytes| v1::Commit::decode(bytes).is_ok());
     v1::PublishRequest {
         topic: source.text(),
         messages: messages(source),
-        more: if source.flip() { (0..source.below(4)).map(|_| more(source)).collect() } else { Vec::new() },
+        extra_topics: if source.flip() {
+            (0..source.below(4)).map(|_| more(source)).collect()
+        } else {
+            Vec::new()
+        },
         commit: if source.one_in(4) { v1::Commit::decode(&commit[..]).ok() } else { None },
         mandatory: source.flip(),
         ..Default::default()
@@ -50,15 +54,15 @@ fn fuzz_publish() {
         let denied = [(source.below(4), Refusal::new(Reason::PermissionDenied, "no"))];
         let topics = if source.one_in(8) { denied.to_vec() } else { Vec::new() };
         let encoded = encode(&request, &limits, ShardPlace::ONLY, &Denied { commit: None, topics });
-        seen.damaged(encoded.is_ok());
+        seen.count_damaged(encoded.is_ok());
         let Ok(Encoded { op, fragment, .. }) = encoded else { return };
-        seen.valid();
+        seen.count_valid();
         let block = Bytes::from(fragment.parts().iter().flatten().copied().collect::<Vec<u8>>());
         let envelope = Envelope { origin: Origin::Session { session: SessionId::new(1), sequence: 1 }, op };
         let forwarded = entry::decode_envelope(&entry::encode_envelope(&envelope));
         assert_eq!(forwarded.as_ref(), Ok(&envelope));
         assert_eq!(check_operation(&envelope, &block), Ok(()));
-        let batch = Batch { stamp: Millis::new(1), ops: vec![envelope], block };
+        let batch = Batch { timestamp: Millis::new(1), ops: vec![envelope], block };
         assert_eq!(entry::decode(entry::encode(&batch)), Ok(batch));
     });
 }

@@ -1,11 +1,11 @@
-//! `quorate.v1.Publisher`: publishes, and the sessions in which they are numbered.
+//! `quorate.v1.Publisher`: publishing, and the sessions whose sequence numbers make retries idempotent.
 //!
 //! A publish passes once through four steps, whether it is a unary call or a message of a stream:
 //!
-//! 1. [`authorize`]: the caller's permissions and quotas.
-//! 2. [`route`]: the shard that the request goes to.
-//! 3. [`encode`]: the messages, checked and encoded as one operation.
-//! 4. [`submit`]: the session, and the queue to the leader of the shard.
+//! 1. [`authorize`] checks the caller's permissions and quotas.
+//! 2. [`route`] finds the target shard.
+//! 3. [`encode`] validates the messages and encodes them as one operation.
+//! 4. [`submit`] checks the session and queues the operation for the leader of the shard.
 //!
 //! [`reply`] turns the answer of the shard into the response.
 
@@ -20,12 +20,12 @@ mod sessions;
 mod stream;
 mod submit;
 
-use crate::auth::Checked;
+use crate::auth::CachedCaller;
 use crate::data::gateway::Gateway;
 use crate::rpc::caller;
 use authorize::{Denied, QuotaScope};
 use futures::stream::BoxStream;
-use quorate_types::{Reason, Refusal};
+use quorate_types::Refusal;
 use quorate_wire as wire;
 use quorate_wire::v1::{self, publisher_server::Publisher};
 use reply::Pending;
@@ -48,7 +48,7 @@ enum Call {
 struct Pipeline {
     gateway: Gateway,
     call: Call,
-    caller: Checked,
+    caller: CachedCaller,
     /// The quotas that the last request counted against.
     quota_scope: Option<QuotaScope>,
     /// The route of the last request.
@@ -56,7 +56,7 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    fn new(gateway: Gateway, call: Call, caller: Checked) -> Self {
+    fn new(gateway: Gateway, call: Call, caller: CachedCaller) -> Self {
         Self { gateway, call, caller, quota_scope: None, route: None }
     }
 
@@ -70,11 +70,11 @@ impl Pipeline {
         let Self { gateway, call, .. } = self;
         if *call == Call::Unary && (info.session != 0 || info.sequence != 0) {
             let text = "Publish uses the node's session: leave session and sequence 0, or use PublishStream";
-            return Err(Refusal::new(Reason::InvalidArgument, text));
+            return Err(Refusal::invalid(text));
         }
         let route = route::route(gateway, &request, self.route.take()).await?;
         let encoded = encode::encode(&request, gateway.limits(), route.shard.place, denied);
-        // From here on the encoded messages take the place of the request in memory.
+        // Free the request: only the encoded messages are needed from here on.
         drop(request);
         let encoded = match encoded {
             // An invalid unary request is refused as invalid even while the shard takes no publishes.
@@ -85,20 +85,16 @@ impl Pipeline {
     }
 }
 
-/// The service.
+/// Implements `quorate.v1.Publisher`.
 #[derive(Clone)]
 pub(crate) struct PublisherService {
     gateway: Gateway,
 }
 
 impl PublisherService {
-    /// Publishes through this gateway.
+    /// Creates a service that reaches the shards through `gateway`.
     pub(crate) fn new(gateway: Gateway) -> Self {
         Self { gateway }
-    }
-
-    fn status(&self, refusal: &Refusal) -> Status {
-        self.gateway.status(refusal)
     }
 }
 
@@ -111,7 +107,7 @@ impl Publisher for PublisherService {
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
         let owner = sessions::owner(&request);
-        self.open(request.into_inner(), owner).await.map(Response::new).map_err(|r| self.status(&r))
+        self.gateway.respond(self.handle_open_session(request.into_inner(), owner).await)
     }
 
     async fn open_producer(
@@ -119,14 +115,14 @@ impl Publisher for PublisherService {
         request: Request<v1::OpenProducerRequest>,
     ) -> Result<Response<v1::OpenProducerResponse>, Status> {
         let owner = sessions::owner(&request);
-        self.open_named(request.into_inner(), owner).await.map(Response::new).map_err(|r| self.status(&r))
+        self.gateway.respond(self.handle_open_producer(request.into_inner(), owner).await)
     }
 
     async fn close_session(
         &self,
         request: Request<v1::CloseSessionRequest>,
     ) -> Result<Response<v1::CloseSessionResponse>, Status> {
-        self.close(request.into_inner()).await.map(Response::new).map_err(|r| self.status(&r))
+        self.gateway.respond(self.handle_close_session(request.into_inner()).await)
     }
 
     async fn publish(
@@ -139,10 +135,10 @@ impl Publisher for PublisherService {
         let info = RequestInfo::of(&request);
         let authorized = pipeline.authorize(&request, &info).await;
         let denied = authorized.map_err(|(refusal, retry_after)| match retry_after {
-            None => self.status(&refusal),
+            None => self.gateway.status(&refusal),
             Some(wait) => {
                 self.gateway.metrics().publish_refused(refusal.reason);
-                wire::with_retry_after(self.status(&refusal), wait)
+                wire::with_retry_after(self.gateway.status(&refusal), wait)
             }
         })?;
         let spans = request::start_spans(self.gateway.traces(), &request);
@@ -150,7 +146,7 @@ impl Publisher for PublisherService {
         let pending = Pending { submitted, arrived, deadline: self.gateway.deadline(), spans };
         let outcomes = pending.outcomes(self.gateway.metrics()).await;
         match &outcomes.first {
-            Err(refusal) if outcomes.is_whole() => Err(self.status(refusal)),
+            Err(refusal) if outcomes.is_single() => Err(self.gateway.status(refusal)),
             _ => Ok(Response::new(outcomes.response(0))),
         }
     }

@@ -2,17 +2,19 @@
 
 use super::encode::Contents;
 use super::submit::Submitted;
-use crate::data::forwarder::answer_by;
+use crate::data::forwarder::wait_for_answer;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Spans;
-use quorate_machine::{Answer, Appended, Discarded, Reply};
+use crate::rpc::unexpected_answer;
+use quorate_machine::{Answer, Appended, Discarded, OpError, RenderedReply};
 use quorate_types::{GroupId, LogId, Reason, Refusal};
 use quorate_wire::error_of;
 use quorate_wire::v1::{self, publish_response, topic_outcome};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A request that has passed through the pipeline.
+/// A request that has passed through the pipeline and waits for its response.
 pub(super) struct Pending {
     pub(super) submitted: Result<Submitted, Refusal>,
     pub(super) arrived: Instant,
@@ -26,7 +28,7 @@ impl Pending {
     pub(super) async fn outcomes(self, metrics: &DataMetrics) -> Outcomes {
         let outcomes = match self.submitted {
             Ok(Submitted { group, answer, contents }) => {
-                let reply = answer_by(answer, self.deadline, group).await.reply;
+                let reply = wait_for_answer(answer, self.deadline, group).await.reply;
                 match contents {
                     Ok(contents) => Outcomes::of(group, reply, contents),
                     Err(refusal) => Outcomes::of_refused(group, reply, refusal),
@@ -55,7 +57,7 @@ impl Outcomes {
     }
 
     /// The outcomes of an operation that publishes.
-    fn of(group: GroupId, reply: Reply, contents: Contents) -> Self {
+    fn of(group: GroupId, reply: RenderedReply, contents: Contents) -> Self {
         match reply {
             Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded }) => {
                 let duplicate_of = duplicate.then_some(log_id);
@@ -73,17 +75,19 @@ impl Outcomes {
             Ok(Answer::Committed { appended, log_id }) => {
                 Self::of_each(group, appended.into_iter().map(Ok).collect(), log_id, contents)
             }
-            Ok(other) => Self::refused(unexpected(&other)),
+            Ok(other) => Self::refused(unexpected_answer(&other)),
             Err(refusal) => Self::refused(refusal),
         }
     }
 
-    /// The outcome of a request that this node refused, from the reply to the empty operation in its place.
-    fn of_refused(group: GroupId, reply: Reply, refusal: Refusal) -> Self {
+    /// The outcome of a request that this node refused, given the reply to the empty operation that was submitted
+    /// instead.
+    fn of_refused(group: GroupId, reply: RenderedReply, refusal: Refusal) -> Self {
         match reply {
             // An empty operation never succeeds. This is the result of an earlier attempt, which was stored.
             Ok(_) => Self::of(group, reply, Contents::default()),
-            // The sequence number was not used up, or had been used before. The client must know that first.
+            // The sequence number was not used up, or had been used before. That matters more to the client than the
+            // refusal.
             Err(reply)
                 if reply.is_retryable()
                     || reply.reason.ends_session()
@@ -97,30 +101,29 @@ impl Outcomes {
 
     fn of_each(
         group: GroupId,
-        mut outcomes: Vec<Result<Appended, Refusal>>,
+        outcomes: Vec<Result<Appended, OpError>>,
         log_id: LogId,
         contents: Contents,
     ) -> Self {
-        for (at, refusal) in contents.refused {
-            // An earlier attempt through a node with other limits may have been stored. Its result stands.
-            if let Some(Err(reason)) = outcomes.get_mut(at) {
-                *reason = refusal;
-            }
-        }
         let is_stored =
             |outcome: &Result<Appended, _>| outcome.as_ref().is_ok_and(|a| a.duplicate_of.is_none());
         let stored = outcomes.iter().zip(contents.topic_bytes).filter(|(outcome, _)| is_stored(outcome));
         let bytes = stored.map(|(_, bytes)| u64::from(bytes)).sum();
-        let receipt = |outcome: Result<Appended, _>| outcome.map(|a| receipt(group, a, log_id));
-        let mut outcomes = outcomes.into_iter().map(receipt);
+        let mut refused_here: BTreeMap<usize, Refusal> = contents.refused.into_iter().collect();
+        let mut outcomes = outcomes.into_iter().enumerate().map(|(at, outcome)| match outcome {
+            // Even if this node refused the topic, an earlier attempt through a node with other limits may have been
+            // stored. Its result stands.
+            Ok(appended) => Ok(receipt(group, appended, log_id)),
+            Err(error) => Err(refused_here.remove(&at).unwrap_or_else(|| error.into())),
+        });
         match outcomes.next() {
             Some(first) => Self { first, more: outcomes.collect(), bytes },
-            None => Self::refused(unexpected(&Answer::PublishedEach { outcomes: Vec::new(), log_id })),
+            None => Self::refused(unexpected_answer(&Answer::PublishedEach { outcomes: Vec::new(), log_id })),
         }
     }
 
     /// Whether there is one outcome for the whole request.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_single(&self) -> bool {
         self.more.is_empty()
     }
 
@@ -150,7 +153,7 @@ impl Outcomes {
             Err(refusal) => topic_outcome::Outcome::Error(error_of(&refusal, None)),
         };
         let more = self.more.into_iter().map(|more| v1::TopicOutcome { outcome: Some(outcome(more)) });
-        v1::PublishResponse { sequence, outcome: Some(first), more: more.collect() }
+        v1::PublishResponse { sequence, outcome: Some(first), extra_outcomes: more.collect() }
     }
 }
 
@@ -170,11 +173,6 @@ fn receipt(group: GroupId, appended: Appended, log_id: LogId) -> v1::Receipt {
         duplicate: appended.duplicate_of.is_some(),
         discarded: appended.discarded.iter().map(range).collect(),
     }
-}
-
-/// The refusal for an answer that does not belong to the operation.
-pub(super) fn unexpected(answer: &Answer) -> Refusal {
-    Refusal::new(Reason::NotReady, format!("unexpected answer {answer:?}: a node of another version leads"))
 }
 
 #[cfg(test)]

@@ -1,18 +1,16 @@
+//! Tests of how a shard's answer becomes the response to a publisher.
+
 use super::*;
 
 fn log_id() -> LogId {
     LogId { term: 2, index: 9 }
 }
 
-fn stored(first_offset: u64, count: u32) -> Result<Appended, Refusal> {
+fn stored(first_offset: u64, count: u32) -> Result<Appended, OpError> {
     Ok(Appended { first_offset, count, routed: 1, ..Appended::default() })
 }
 
-fn refused(reason: Reason, text: &str) -> Result<Appended, Refusal> {
-    Err(Refusal::new(reason, text))
-}
-
-fn of(outcomes: Vec<Result<Appended, Refusal>>, contents: Contents) -> Outcomes {
+fn of(outcomes: Vec<Result<Appended, OpError>>, contents: Contents) -> Outcomes {
     Outcomes::of(GroupId::new(1), Ok(Answer::PublishedEach { outcomes, log_id: log_id() }), contents)
 }
 
@@ -22,20 +20,22 @@ fn contents(topic_bytes: Vec<u32>, refused: Vec<(usize, Refusal)>) -> Contents {
 
 #[test]
 fn refusal_of_this_node_replaces_that_of_the_shard_unless_the_topic_was_stored() {
-    let void = || refused(Reason::InvalidArgument, "the publish to topic void has no message");
+    let void = || Err(quorate_machine::Invalid::NoMessages("void".to_owned()).into());
     let why = Refusal::new(Reason::MessageTooLarge, "message 0 of the publish is large");
     let contents = contents(vec![10, 0, 30, 40], vec![(1, why.clone()), (3, why.clone())]);
-    let outcomes =
-        of(vec![stored(5, 2), void(), refused(Reason::TopicNotFound, "no"), stored(7, 1)], contents);
-    assert!(!outcomes.is_whole());
-    assert_eq!(outcomes.bytes, 50, "of what is stored");
+    let outcomes = of(
+        vec![stored(5, 2), void(), Err(OpError::TopicNotFound("gone".to_owned())), stored(7, 1)],
+        contents,
+    );
+    assert!(!outcomes.is_single());
+    assert_eq!(outcomes.bytes, 50, "only stored topics count");
     assert_eq!(outcomes.first.as_ref().map(|r| (r.first_offset, r.count, r.index)), Ok((5, 2, 9)));
     let more: Vec<_> = outcomes.more.iter().map(|o| o.as_ref().map_err(|r| r.reason)).collect();
     assert_eq!(more[0], Err(Reason::MessageTooLarge));
     assert_eq!(more[1], Err(Reason::TopicNotFound));
     assert_eq!(more[2].map(|receipt| receipt.first_offset), Ok(7));
     let response = outcomes.response(4);
-    assert_eq!((response.sequence, response.more.len()), (4, 3));
+    assert_eq!((response.sequence, response.extra_outcomes.len()), (4, 3));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn duplicate_gets_its_first_receipt_and_is_not_counted_as_stored() {
 #[test]
 fn answer_without_outcomes_refuses_the_whole_request() {
     let outcomes = of(Vec::new(), Contents::default());
-    assert!(outcomes.is_whole());
+    assert!(outcomes.is_single());
     assert_eq!(outcomes.first.map_err(|refusal| refusal.reason), Err(Reason::NotReady));
 }
 

@@ -1,4 +1,4 @@
-//! Reads a publish request as the client sent it, before anything in it is checked.
+//! Accessors for a publish request as the client sent it, before validation.
 
 use crate::observe::traces::{Kind, Spans, Traces};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ pub(super) type TopicPublish<'a> = (&'a [u8], &'a [Bytes], bool);
 /// The publishes of a request in order, one for each topic that it names. A request always has a first one, which may be empty.
 pub(super) fn publishes(request: &v1::PublishRequest) -> impl Iterator<Item = TopicPublish<'_>> + Clone {
     let first = (request.topic.as_bytes(), &request.messages[..], request.mandatory);
-    let more = request.more.iter().map(|more| (&more.topic[..], &more.messages[..], more.mandatory));
+    let more = request.extra_topics.iter().map(|more| (&more.topic[..], &more.messages[..], more.mandatory));
     std::iter::once(first).chain(more)
 }
 
@@ -42,7 +42,7 @@ pub(super) fn all_messages(request: &v1::PublishRequest) -> impl Iterator<Item =
 
 /// Whether a request has messages or names a topic. A commit that only settles does neither.
 pub(super) fn has_publishes(request: &v1::PublishRequest) -> bool {
-    !request.topic.is_empty() || !request.messages.is_empty() || !request.more.is_empty()
+    !request.topic.is_empty() || !request.messages.is_empty() || !request.extra_topics.is_empty()
 }
 
 /// Number of settlements in the request's commit, over all subscriptions.
@@ -53,9 +53,9 @@ pub(super) fn settlement_count(request: &v1::PublishRequest) -> usize {
 
 /// Starts a span for each message of a request that is traced.
 pub(super) fn start_spans(traces: &Traces, request: &v1::PublishRequest) -> Spans {
-    traces.of_messages(Kind::Publish, all_messages(request), |span| {
-        // Also for messages to further topics: the publisher's own span names their topic.
-        span.say("messaging.destination.name", &request.topic);
-        span.say("quorate.namespace", &request.namespace);
+    traces.begin_for_messages(Kind::Publish, all_messages(request), |span| {
+        // The first topic is used for messages to further topics too. The publisher's own span has their actual topic.
+        span.set_str("messaging.destination.name", &request.topic);
+        span.set_str("quorate.namespace", &request.namespace);
     })
 }

@@ -1,47 +1,48 @@
-//! Step 2: finds the shard that a request goes to.
+//! Step 2 of a publish: finds the target shard.
 
 use super::request;
-use crate::data::gateway::{Gateway, NamespaceShards, Running, ShardAt};
+use crate::data::gateway::{Gateway, LocalGroup, NamespaceShards, ShardLocation};
 use crate::rpc::session;
 use bytes::Bytes;
 use quorate_types::{Reason, Refusal, SessionId, ShardPlace, Shards, TopicName};
 use quorate_wire as wire;
 use quorate_wire::v1;
 
-/// Where a request goes. The next request of a stream usually has the same route.
+/// The target shard of a request. It is cached because the next request of a stream usually has the same route.
 pub(super) struct Route {
     namespace: String,
-    pub(super) shard: ShardAt,
+    pub(super) shard: ShardLocation,
     /// This node's replica of the shard; `None` until a request is submitted.
-    pub(super) replica: Option<Running>,
+    pub(super) replica: Option<LocalGroup>,
     /// The client session that was last found to be valid.
     pub(super) checked_session: SessionId,
 }
 
 impl Route {
-    /// Whether another request has the same route. In a namespace with several shards only its session tells.
-    fn fits(&self, request: &v1::PublishRequest) -> bool {
-        let ShardAt { group, place: ShardPlace { shard, shards } } = self.shard;
+    /// Whether another request has the same route. In a namespace with several shards, only its session can show this.
+    fn matches_request(&self, request: &v1::PublishRequest) -> bool {
+        let ShardLocation { group, place: ShardPlace { shard, shards } } = self.shard;
         let same_shard = match request.session {
-            0 => !shards.are_several() && request.shard.is_none_or(|named| named == shard),
-            session => !shards.are_several() || session::group_of(session) == group,
+            0 => !shards.is_sharded() && request.shard.is_none_or(|named| named == shard),
+            session => !shards.is_sharded() || session::group_of(session) == group,
         };
         let is_running = self.replica.as_ref().is_some_and(|replica| !replica.is_stopped());
         same_shard && is_running && self.namespace == request.namespace
     }
 }
 
-/// Finds the route of a request. `previous`: that of the request before it on the same stream.
+/// Finds the route of a request. `previous` is the route of the previous request on the same stream.
 ///
 /// # Errors
-/// As [`find_shard`].
+/// See [`find_shard`].
 pub(super) async fn route(
     gateway: &Gateway,
     request: &v1::PublishRequest,
     previous: Option<Route>,
 ) -> Result<Route, Refusal> {
     // A draining node takes no requests, which is noticed when the replica is looked up again.
-    if let Some(previous) = previous.filter(|route| route.fits(request) && !gateway.is_draining()) {
+    if let Some(previous) = previous.filter(|route| route.matches_request(request) && !gateway.is_draining())
+    {
         return Ok(previous);
     }
     let shard = find_shard(gateway, request).await?;
@@ -54,29 +55,29 @@ pub(super) async fn route(
 ///
 /// # Errors
 /// `WRONG_SHARD` if the request does not determine one shard, `CROSS_SHARD` if it is a commit whose messages belong to several.
-async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<ShardAt, Refusal> {
+async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<ShardLocation, Refusal> {
     let all = gateway.shards(&request.namespace).await?;
     if request.session != 0 {
         return shard_of_session(&all, request.session);
     }
-    if request.shard.is_some() || !all.shards().are_several() {
-        return all.one(request.shard);
+    if request.shard.is_some() || !all.shards().is_sharded() {
+        return all.given_or_only(request.shard);
     }
     if request::settlement_count(request) > 0 {
         // Each shard counts the positions of a subscription on its own, so the request must name the shard.
-        return all.one(None);
+        return all.given_or_only(None);
     }
     let mut selector = ShardSelector::new(all.shards(), request.commit.is_some());
     for (topic, messages) in topics(request)? {
         let is_spread = gateway.is_spread(&all, &topic).await?;
         selector.add(topic.as_str(), is_spread, messages)?;
     }
-    all.at(selector.shard())
+    all.by_number(selector.shard())
 }
 
 /// The shard that a client's session was opened with. If the namespace has no such shard, any shard refuses the session.
-pub(super) fn shard_of_session(all: &NamespaceShards, session: u64) -> Result<ShardAt, Refusal> {
-    all.of_group(session::group_of(session)).map_or_else(|| all.at(0), Ok)
+pub(super) fn shard_of_session(all: &NamespaceShards, session: u64) -> Result<ShardLocation, Refusal> {
+    all.by_group(session::group_of(session)).map_or_else(|| all.by_number(0), Ok)
 }
 
 /// The topics of a request, with the messages to each.
@@ -103,13 +104,13 @@ impl ShardSelector {
     }
 
     fn add(&mut self, topic: &str, is_spread: bool, messages: &[Bytes]) -> Result<(), Refusal> {
-        let home = self.shards.home_of(topic);
+        let home = self.shards.home_shard(topic);
         if !is_spread {
             return self.require(home, topic);
         }
         self.fallback.get_or_insert(home);
         for message in messages {
-            if let Some(shard) = self.shards.of_key(wire::message_view(message)?.key) {
+            if let Some(shard) = self.shards.shard_for_key(wire::message_view(message)?.key) {
                 self.require(shard, topic)?;
             }
         }
@@ -122,11 +123,11 @@ impl ShardSelector {
             return Ok(());
         }
         let (reason, what) = match self.is_commit {
-            true => (Reason::CrossShard, "a commit is one step of one shard"),
-            false => (Reason::WrongShard, "a request goes to one shard: send one for each"),
+            true => (Reason::CrossShard, "a commit must stay within one shard"),
+            false => (Reason::WrongShard, "each request must go to a single shard"),
         };
         let text = format!(
-            "{what}, and messages belong on shard {first} and, to topic {topic}, on shard {shard}; nothing of it is done"
+            "{what}, but this one has messages for shard {first} and for shard {shard} (topic {topic}); nothing was published"
         );
         Err(Refusal::new(reason, text))
     }

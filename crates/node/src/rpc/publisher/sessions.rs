@@ -1,12 +1,12 @@
-//! Opens and closes the sessions in which clients number their publishes.
+//! Opens and closes sessions and producers. A client gives its publishes sequence numbers within a session, so that a
+//! retry is not stored twice. A producer is a named session that survives restarts of the client.
 
 use super::PublisherService;
-use super::reply::unexpected;
 use super::route::shard_of_session;
-use crate::data::gateway::ShardAt;
-use crate::rpc::{caller, session};
+use crate::data::gateway::ShardLocation;
+use crate::rpc::{caller, session, unexpected_answer};
 use quorate_machine::{Answer, KeyHash, Op, ProducerInstance};
-use quorate_types::{GroupId, Reason, Refusal, SessionId};
+use quorate_types::{GroupId, Refusal, SessionId};
 use quorate_wire::{self as wire, ConnectionInfo, v1};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -18,11 +18,11 @@ const SESSION_TIMEOUT_MS: RangeInclusive<u64> = 10_000..=86_400_000;
 const SESSION_TIMEOUT_MS_DEFAULT: u64 = 300_000;
 /// Bounds of a producer's timeout: a minute to 365 days.
 const PRODUCER_TIMEOUT_MS: RangeInclusive<u64> = 60_000..=31_536_000_000;
-/// 7 days.
+/// Default timeout of a producer: 7 days.
 const PRODUCER_TIMEOUT_MS_DEFAULT: u64 = 604_800_000;
 
 impl PublisherService {
-    pub(super) async fn open(
+    pub(super) async fn handle_open_session(
         &self,
         request: v1::OpenSessionRequest,
         owner: KeyHash,
@@ -33,14 +33,14 @@ impl PublisherService {
         let op = Op::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) };
         match self.gateway.call(group, op, self.gateway.deadline()).await? {
             Answer::SessionOpened { session } => {
-                let (session, leader) = self.opened(group, session);
+                let (session, leader) = self.register_session(group, session);
                 Ok(v1::OpenSessionResponse { session, timeout_ms, leader })
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 
-    pub(super) async fn open_named(
+    pub(super) async fn handle_open_producer(
         &self,
         request: v1::OpenProducerRequest,
         owner: KeyHash,
@@ -52,43 +52,48 @@ impl PublisherService {
         let group = self.shard(&request.namespace, request.shard, &request.topic).await?.group;
         let op = Op::OpenProducer { producer, instance, timeout: Duration::from_millis(timeout_ms), owner };
         match self.gateway.call(group, op, self.gateway.deadline()).await? {
-            Answer::ProducerOpened { session, epoch, last } => {
-                let (session, leader) = self.opened(group, session);
-                Ok(v1::OpenProducerResponse { session, epoch, last_sequence: last, timeout_ms, leader })
+            Answer::ProducerOpened { session, epoch, last_sequence } => {
+                let (session, leader) = self.register_session(group, session);
+                Ok(v1::OpenProducerResponse { session, epoch, last_sequence, timeout_ms, leader })
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 
     /// Remembers a new session. Returns its id for the client, and the address of the shard's leader, which is empty if unknown.
-    fn opened(&self, group: GroupId, session: SessionId) -> (u64, String) {
-        self.gateway.opened_session(group, session);
-        let leader = self.gateway.leader_for_clients(group).unwrap_or_default();
+    fn register_session(&self, group: GroupId, session: SessionId) -> (u64, String) {
+        self.gateway.record_client_session(group, session);
+        let leader = self.gateway.leader_client_address(group).unwrap_or_default();
         (session::for_client(group, session), leader)
     }
 
-    pub(super) async fn close(
+    pub(super) async fn handle_close_session(
         &self,
         request: v1::CloseSessionRequest,
     ) -> Result<v1::CloseSessionResponse, Refusal> {
         let all = self.gateway.shards(&request.namespace).await?;
         let group = shard_of_session(&all, request.session)?.group;
-        let op = Op::CloseSession { session: session::of_client(group, request.session)? };
+        let op = Op::CloseSession { session: session::from_client(group, request.session)? };
         self.gateway.call(group, op, self.gateway.deadline()).await?;
         Ok(v1::CloseSessionResponse {})
     }
 
     /// The shard that a session is opened with.
-    async fn shard(&self, namespace: &str, shard: Option<u32>, topic: &str) -> Result<ShardAt, Refusal> {
+    async fn shard(
+        &self,
+        namespace: &str,
+        shard: Option<u32>,
+        topic: &str,
+    ) -> Result<ShardLocation, Refusal> {
         let all = self.gateway.shards(namespace).await?;
-        if topic.is_empty() || !all.shards().are_several() {
-            return all.one(shard);
+        if topic.is_empty() || !all.shards().is_sharded() {
+            return all.given_or_only(shard);
         }
         self.gateway.shard_of_topic_in(&all, shard, &wire::topic(topic)?).await
     }
 }
 
-/// Whose session it is that a request opens: the user's, or the address's where nobody needs to say who they are.
+/// The owner of the session that a request opens: the user, or the client's IP address if authentication is off.
 pub(super) fn owner<R>(request: &Request<R>) -> KeyHash {
     let address = || Some(request.extensions().get::<ConnectionInfo>()?.remote.ip().to_string());
     let owner = caller(request).user().map(|user| format!("user {user}"));
@@ -103,25 +108,26 @@ fn timeout_or_default(ms: u64, bounds: &RangeInclusive<u64>, default: u64) -> Re
         ms => {
             let (min, max) = (bounds.start(), bounds.end());
             let text = format!("timeout_ms is {ms}; it must be {min} to {max}, or 0 for the default");
-            Err(Refusal::new(Reason::InvalidArgument, text))
+            Err(Refusal::invalid(text))
         }
     }
 }
 
-/// The random id of the program that opens a producer; `None` if the request has none.
+/// The random ID of the process that opens a producer. `None` if the request has none.
 fn producer_instance(bytes: &[u8]) -> Result<Option<ProducerInstance>, Refusal> {
     if bytes.is_empty() {
         return Ok(None);
     }
     bytes.try_into().map(Some).map_err(|_| {
         let text = format!("the instance has {} bytes; it must have 16, or none", bytes.len());
-        Refusal::new(Reason::InvalidArgument, text)
+        Refusal::invalid(text)
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_types::Reason;
 
     #[test]
     fn timeout_out_of_bounds_and_instance_of_wrong_length_are_refused() {

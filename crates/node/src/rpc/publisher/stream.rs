@@ -3,9 +3,9 @@
 use super::reply::Pending;
 use super::request::{self, RequestInfo};
 use super::{Call, Pipeline};
-use crate::auth::Checked;
+use crate::auth::CachedCaller;
 use crate::data::gateway::Gateway;
-use crate::net::{Admission, Charge};
+use crate::net::{Admission, Charge, spawn_for_client};
 use futures::Stream;
 use quorate_machine::Settlement;
 use quorate_types::{Reason, Refusal};
@@ -15,36 +15,36 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-/// Unanswered requests of one stream: as many as the group's forwarder sends at a time.
+/// Maximum number of unanswered requests per stream. Equal to the number that a group's forwarder has in flight.
 const IN_FLIGHT_MAX: usize = 8_192;
 /// Memory that an unanswered request takes for each of its topics, apart from the messages.
 const TOPIC_BYTES: usize = 256;
 
 /// Publishes the requests of a stream. The returned stream yields their responses.
 ///
-/// `admission` is the client's connection, unless another node has passed the call on.
+/// `admission` is the memory account of the client's connection. It is `None` if another node proxied the call.
 pub(super) fn serve(
     gateway: Gateway,
     requests: Streaming<v1::PublishRequest>,
-    caller: Checked,
+    caller: CachedCaller,
     admission: Option<Arc<Admission>>,
 ) -> impl Stream<Item = Result<v1::PublishResponse, Status>> + Send + 'static {
     let (tx, rx) = mpsc::channel(IN_FLIGHT_MAX);
     let first_error = Arc::new(FirstError::default());
     let metrics = gateway.metrics().clone();
     let stream = PublishStream {
-        room: Arc::new(Semaphore::new(gateway.limits().connection_bytes_max)),
-        admission,
+        budget: Arc::new(Semaphore::new(gateway.limits().connection_bytes_max)),
+        admission: admission.clone(),
         tx,
         first_error: Arc::clone(&first_error),
         pipeline: Pipeline::new(gateway, Call::Stream, caller),
     };
-    tokio::spawn(stream.run(requests));
+    spawn_for_client(admission, stream.run(requests));
     futures::stream::unfold((rx, first_error, metrics), |(mut rx, first_error, metrics)| async move {
         let response = match rx.recv().await? {
-            Ok(InFlight { sequence, pending, room, charge }) => {
+            Ok(InFlight { sequence, pending, reservation, charge }) => {
                 let outcomes = pending.outcomes(&metrics).await;
-                drop((room, charge));
+                drop((reservation, charge));
                 if let Err(refusal) = &outcomes.first {
                     first_error.record(refusal);
                 }
@@ -60,9 +60,9 @@ pub(super) fn serve(
 struct InFlight {
     sequence: u64,
     pending: Pending,
-    /// Its share of the connection's memory budget, which is returned once it is answered.
-    room: OwnedSemaphorePermit,
-    /// Counts its response against the memory limit of the node, since the client may never read it.
+    /// The request's share of the connection's memory budget, which is released once the request is answered.
+    reservation: OwnedSemaphorePermit,
+    /// Counts the response against the memory limit of the node, since the client may never read it.
     charge: Option<Charge>,
 }
 
@@ -88,9 +88,9 @@ impl FirstError {
 struct PublishStream {
     pipeline: Pipeline,
     /// The connection's memory budget for unanswered requests, in bytes. No request is read while it is used up.
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
     admission: Option<Arc<Admission>>,
-    /// To the response stream, which ends with a status.
+    /// The channel to the response stream. An error ends that stream.
     tx: mpsc::Sender<Result<InFlight, Status>>,
     first_error: Arc<FirstError>,
 }
@@ -102,7 +102,8 @@ impl PublishStream {
         }
     }
 
-    /// Publishes until the client ends the stream or is gone. Submitted requests are answered as long as the client listens.
+    /// Publishes until the client ends the stream or disconnects. Submitted requests are answered as long as the client
+    /// listens.
     ///
     /// # Errors
     /// The status that ends the response stream.
@@ -114,14 +115,14 @@ impl PublishStream {
                 biased;
                 () = self.tx.closed() => return Ok(()),
                 () = draining.cancelled() => {
-                    let refusal = Refusal::new(Reason::Unavailable, "the node is stopping: go on with another one");
+                    let refusal = Refusal::new(Reason::Unavailable, "the node is stopping: continue on another node");
                     return Err(gateway.status(&refusal));
                 }
                 request = requests.message() => request?,
             };
             let Some(request) = request else { return Ok(()) };
             // A client whose credentials have changed or expired opens another stream. The request uses up no sequence number.
-            self.pipeline.caller.check_known().map_err(|refusal| gateway.status(&refusal))?;
+            self.pipeline.caller.check_authenticated().map_err(|refusal| gateway.status(&refusal))?;
             let Some(in_flight) = self.publish(request).await else { return Ok(()) };
             if self.tx.send(Ok(in_flight)).await.is_err() {
                 return Ok(());
@@ -129,10 +130,10 @@ impl PublishStream {
         }
     }
 
-    /// Publishes one request. `None` if the client is gone.
+    /// Publishes one request. `None` if the client has disconnected.
     async fn publish(&mut self, request: v1::PublishRequest) -> Option<InFlight> {
         let info = RequestInfo::of(&request);
-        let room = self.reserve_room(&request, &info).await?;
+        let reservation = self.reserve_budget(&request, &info).await?;
         let charge = self.admission.as_ref().map(|admission| admission.charge(topic_bytes(&request)));
         let spans = request::start_spans(self.pipeline.gateway.traces(), &request);
         let authorized = tokio::select! {
@@ -140,7 +141,7 @@ impl PublishStream {
             authorized = self.pipeline.authorize(&request, &info) => authorized,
             () = self.tx.closed() => return None,
         };
-        // The time that a client waits for its quota is not the cluster's, so measure from here.
+        // Start the clock here, so that waiting for a quota counts towards neither the latency nor the deadline.
         let (arrived, deadline) = (Instant::now(), self.pipeline.gateway.deadline());
         let submitted = async {
             let denied = authorized.map_err(|(refusal, _)| refusal)?;
@@ -152,22 +153,22 @@ impl PublishStream {
             self.first_error.record(refusal);
         }
         let pending = Pending { submitted, arrived, deadline, spans };
-        Some(InFlight { sequence: info.sequence, pending, room, charge })
+        Some(InFlight { sequence: info.sequence, pending, reservation, charge })
     }
 
-    /// Waits until the request fits into the connection's memory budget. `None` if the client is gone. Every request in flight is
-    /// answered by its deadline at the latest, so the wait ends.
-    async fn reserve_room(
+    /// Waits until the request fits into the connection's memory budget. `None` if the client has disconnected. The
+    /// wait is bounded, because every request in flight is answered by its deadline.
+    async fn reserve_budget(
         &self,
         request: &v1::PublishRequest,
         info: &RequestInfo,
     ) -> Option<OwnedSemaphorePermit> {
         let settlements = request::settlement_count(request) * size_of::<Settlement>();
         let messages = usize::try_from(info.message_bytes).unwrap_or(usize::MAX);
-        // A request that is larger than a small configured budget takes all of it.
+        // A request that is larger than a small configured budget takes the whole budget.
         let bytes = (topic_bytes(request) + settlements).saturating_add(messages);
         let bytes = bytes.min(self.pipeline.gateway.limits().connection_bytes_max);
-        let acquire = Arc::clone(&self.room).acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let acquire = Arc::clone(&self.budget).acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
         tokio::select! {
             biased;
             () = self.tx.closed() => None,
@@ -178,5 +179,5 @@ impl PublishStream {
 
 /// The memory that an unanswered request takes for its topics.
 fn topic_bytes(request: &v1::PublishRequest) -> usize {
-    (1 + request.more.len()) * TOPIC_BYTES
+    (1 + request.extra_topics.len()) * TOPIC_BYTES
 }

@@ -1,4 +1,4 @@
-//! Step 4: queues the operation for the leader of the shard.
+//! Step 4 of a publish: queues the operation for the leader of the shard.
 
 use super::Call;
 use super::encode::{Contents, Encoded, empty_publish};
@@ -38,9 +38,9 @@ pub(super) async fn submit(
     }
     let replica = match &mut route.replica {
         Some(replica) => replica,
-        unknown => unknown.insert(gateway.serving(group)?),
+        unknown => unknown.insert(gateway.serving_group(group)?),
     };
-    let session = session::of_client(group, info.session)?;
+    let session = session::from_client(group, info.session)?;
     if session != SessionId::NONE && session != route.checked_session {
         gateway.check_client_session(replica, session, gateway.deadline()).await?;
         route.checked_session = session;

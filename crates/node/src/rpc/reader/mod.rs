@@ -1,35 +1,36 @@
-//! `quorate.v1.Reader`.
+//! `quorate.v1.Reader`: reads the retained messages of a topic from the local replica, without a subscription.
 
 mod inspect;
 
-use crate::data::delivery::{Cutter, Piece};
-use crate::data::gateway::{Gateway, Running, ShardAt};
+use crate::data::delivery::{MessageReader, MessageRun};
+use crate::data::gateway::{Gateway, LocalGroup, ShardLocation};
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use quorate_machine::TopicView;
+use quorate_machine::{OpError, TopicView, WrongShard};
 use quorate_types::{Millis, Reason, Refusal, TopicId};
 use quorate_wire as wire;
 use quorate_wire::MessageView;
 use quorate_wire::v1::{self, read_request::From, reader_server::Reader};
 use tonic::{Request, Response, Status};
 
-/// Bytes and messages of one response.
+/// Limits of one response, in bytes and messages.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const RESPONSE_MESSAGES_MAX: u64 = 1_000;
-/// The widest look over offsets of which nothing was kept. What follows the gap may be dense again, and everything found is
-/// collected under the replica's lock.
+/// Maximum number of offsets that one scan covers while skipping deleted messages. The offsets after the gap may be
+/// dense again, and all messages found are collected under the replica's lock.
 const WINDOW_MAX: u64 = 1 << 16;
-/// Looks without a message of the wanted key, of up to 1 MiB each, after which the caller is told how far it has come.
-const LOOKS_MAX: u32 = 16;
+/// After this many scans (of up to 1 MiB each) without a message with the requested key, an empty response reports the
+/// progress.
+const EMPTY_SCANS_MAX: u32 = 16;
 
-/// The service.
+/// Implements `quorate.v1.Reader`.
 #[derive(Clone)]
 pub(crate) struct ReaderService {
     gateway: Gateway,
 }
 
 impl ReaderService {
-    /// Reads the replicas of this gateway's node.
+    /// Creates a service that reads the replicas on the gateway's node.
     pub(crate) fn new(gateway: Gateway) -> Self {
         Self { gateway }
     }
@@ -38,66 +39,68 @@ impl ReaderService {
         &self.gateway
     }
 
-    /// A topic on the replica of this node, or of everything that was confirmed, if that is asked for or `ahead` of
-    /// what is here.
+    /// Looks up a topic on the local replica. First waits for the replica to apply all confirmed entries if
+    /// `linearizable` is set, if the topic is not found, or if `is_ahead` says that the request is ahead of the
+    /// replica.
     pub(crate) async fn topic(
         &self,
         (namespace, shard, topic): (&str, Option<u32>, &str),
         linearizable: bool,
-        ahead: impl Fn(&TopicView) -> bool,
-    ) -> Result<(Running, TopicView), Refusal> {
+        is_ahead: impl Fn(&TopicView) -> bool,
+    ) -> Result<(LocalGroup, TopicView), Refusal> {
         let topic = wire::topic(topic)?;
-        // Boxed: nested as deep as this is, the compiler gives up on the future's size.
+        // The futures are boxed because they nest too deeply for the compiler to compute their size.
         let at = self.gateway.shard_of_topic(namespace, shard, &topic).await?;
         let running = Box::pin(self.replica(at, linearizable)).await?;
-        let look = |running: &Running| running.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
-        let whole = |view: TopicView| match view.config.spread_by_key && shard.is_none() {
-            true if at.place.shards.are_several() => {
-                let text = format!("topic {topic} is spread over all shards: name one");
+        let lookup = |running: &LocalGroup| running.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
+        let check_shard_named = |view: TopicView| match view.config.spread_by_key && shard.is_none() {
+            true if at.place.shards.is_sharded() => {
+                let text = format!("topic {topic} is spread over all shards: name a shard");
                 Err(Refusal::new(Reason::WrongShard, text))
             }
             _ => Ok(view),
         };
-        if let Some(view) = look(&running).filter(|view| !ahead(view)) {
-            return Ok((running, whole(view)?));
+        if let Some(view) = lookup(&running).filter(|view| !is_ahead(view)) {
+            return Ok((running, check_shard_named(view)?));
         }
-        // Before an unknown name or offset is refused the view is made current: this replica may lag behind the one
-        // that told of it.
-        self.gateway.current(running.group.id(), self.gateway.deadline()).await?;
-        let view = look(&running).ok_or_else(|| {
+        // Catch up before refusing an unknown topic or offset. This replica may lag behind the one on which the client
+        // saw it.
+        self.gateway.current_replica(running.group.id(), self.gateway.deadline()).await?;
+        let view = lookup(&running).ok_or_else(|| {
             let shard = at.place.shard;
             if at.place.is_home_of(topic.as_str()) {
-                Refusal::new(Reason::TopicNotFound, format!("there is no topic {topic}: create it first"))
+                OpError::TopicNotFound(topic.to_string())
             } else {
-                Refusal::new(Reason::WrongShard, format!("topic {topic} is not on shard {shard}"))
+                let (home, shards) = (at.place.shards.home_shard(topic.as_str()), at.place.shards.count());
+                WrongShard::Topic { topic: topic.to_string(), shard, home, shards }.into()
             }
         })?;
-        Ok((running, whole(view)?))
+        Ok((running, check_shard_named(view)?))
     }
 
-    /// The replica of this node, with everything that was confirmed if that is asked for.
-    pub(crate) async fn replica(&self, at: ShardAt, linearizable: bool) -> Result<Running, Refusal> {
+    /// The local replica of a shard. If `linearizable` is set, first waits for it to apply all confirmed entries.
+    pub(crate) async fn replica(&self, at: ShardLocation, linearizable: bool) -> Result<LocalGroup, Refusal> {
         let group = at.group;
-        let running = self.gateway.serving(group)?;
+        let running = self.gateway.serving_group(group)?;
         if linearizable {
-            self.gateway.current(group, self.gateway.deadline()).await?;
+            self.gateway.current_replica(group, self.gateway.deadline()).await?;
         }
         Ok(running)
     }
 
-    async fn begin(&self, request: v1::ReadRequest) -> Result<Reading, Refusal> {
-        let ahead = |view: &TopicView| matches!(request.from, Some(From::Offset(offset)) if offset > view.next_offset);
+    async fn begin(&self, request: v1::ReadRequest) -> Result<ReadCursor, Refusal> {
+        let is_ahead = |view: &TopicView| matches!(request.from, Some(From::Offset(offset)) if offset > view.next_offset);
         let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
-        let (running, view) = Box::pin(self.topic(names, request.linearizable, ahead)).await?;
+        let (running, view) = Box::pin(self.topic(names, request.linearizable, is_ahead)).await?;
         let next = start(&running, &view, request.from)?;
-        let left = if request.limit == 0 { u64::MAX } else { request.limit };
-        Ok(Reading {
-            cutter: Cutter::new(running.delivery.replica()),
+        let remaining = if request.limit == 0 { u64::MAX } else { request.limit };
+        Ok(ReadCursor {
+            reader: MessageReader::new(running.delivery.replica()),
             gateway: self.gateway.clone(),
             topic: view.id,
             next,
             end: view.next_offset,
-            left,
+            remaining,
             key: request.key,
             window: RESPONSE_MESSAGES_MAX,
         })
@@ -105,15 +108,11 @@ impl ReaderService {
 }
 
 pub(crate) fn beyond_end(offset: u64, topic: &TopicView) -> Refusal {
-    let text = format!(
-        "offset {offset} is beyond the end of topic {}: its next message gets {}",
-        topic.name, topic.next_offset
-    );
-    Refusal::new(Reason::OffsetOutOfRange, text)
+    OpError::OffsetBeyondEnd { topic: topic.name.clone(), offset, next: topic.next_offset }.into()
 }
 
 /// The first offset to read.
-fn start(running: &Running, topic: &TopicView, from: Option<From>) -> Result<u64, Refusal> {
+fn start(running: &LocalGroup, topic: &TopicView, from: Option<From>) -> Result<u64, Refusal> {
     match from {
         None => Ok(topic.first_offset),
         Some(From::Offset(offset)) if offset > topic.next_offset => Err(beyond_end(offset, topic)),
@@ -130,60 +129,61 @@ fn start(running: &Running, topic: &TopicView, from: Option<From>) -> Result<u64
     }
 }
 
-/// A read on its way through a topic.
-struct Reading {
-    cutter: Cutter,
+/// The state of one `Read` call.
+struct ReadCursor {
+    reader: MessageReader,
     gateway: Gateway,
     topic: TopicId,
     next: u64,
-    /// Where the topic ended when the call began.
+    /// The topic's next offset when the call began. The read stops there.
     end: u64,
-    /// Messages that may still be sent.
-    left: u64,
-    /// Only messages with it.
+    /// Number of messages that may still be sent.
+    remaining: u64,
+    /// If set, only messages with this key are sent.
     key: Option<Bytes>,
-    /// How many offsets the next look spans: doubled while nothing is found, so that long gaps are passed quickly.
+    /// Number of offsets that the next scan covers. It doubles while scans find nothing, so that long gaps are skipped
+    /// quickly.
     window: u64,
 }
 
-impl Reading {
-    /// The next response; `None` at the end.
+impl ReadCursor {
+    /// Returns the next response, or `None` when the read is complete.
     async fn response(&mut self) -> Result<Option<v1::ReadResponse>, Refusal> {
-        let mut passed = 0;
-        while self.next < self.end && self.left > 0 {
+        let mut scans = 0;
+        while self.next < self.end && self.remaining > 0 {
             if self.gateway.is_draining() {
                 return Err(Refusal::new(
                     Reason::Unavailable,
-                    "the node is stopping: go on with another one",
+                    "the node is stopping: continue on another node",
                 ));
             }
-            let count = self.window.min(self.end - self.next).min(self.left.max(self.window_of_gap()));
-            let mut cut = self.cutter.cut(self.topic, self.next, count, RESPONSE_BYTES_MAX).await?;
-            self.next = cut.end;
-            if cut.pieces.is_empty() {
+            let count = self.window.min(self.end - self.next).min(self.remaining.max(self.gap_window()));
+            let mut scan = self.reader.read(self.topic, self.next, count, RESPONSE_BYTES_MAX).await?;
+            self.next = scan.end;
+            if scan.runs.is_empty() {
                 self.window = self.window.saturating_mul(2).min(WINDOW_MAX);
-                // A long gap must not keep others waiting.
+                // Yield, so that a long gap does not starve other tasks.
                 tokio::task::yield_now().await;
                 continue;
             }
             self.window = RESPONSE_MESSAGES_MAX;
             if let Some(key) = &self.key {
-                cut.pieces = cut.pieces.into_iter().flat_map(|piece| matching(piece, key)).collect();
-                passed += 1;
-                if cut.pieces.is_empty() && passed < LOOKS_MAX {
+                scan.runs = scan.runs.into_iter().flat_map(|piece| filter_by_key(piece, key)).collect();
+                scans += 1;
+                if scan.runs.is_empty() && scans < EMPTY_SCANS_MAX {
                     tokio::task::yield_now().await;
                     continue;
                 }
             }
-            let mut runs = Vec::with_capacity(cut.pieces.len());
-            for mut piece in cut.pieces.drain(..) {
-                let take = (piece.run.messages.len() as u64).min(self.left);
+            let mut runs = Vec::with_capacity(scan.runs.len());
+            for mut piece in scan.runs.drain(..) {
+                let take = (piece.run.messages.len() as u64).min(self.remaining);
                 if take == 0 {
                     break;
                 }
                 piece.run.messages.truncate(usize::try_from(take).unwrap_or(usize::MAX));
-                self.left -= take;
-                if self.left == 0 {
+                self.remaining -= take;
+                if self.remaining == 0 {
                     self.next = piece.end();
                 }
                 self.gateway.metrics().read(take);
@@ -194,19 +194,20 @@ impl Reading {
         Ok(None)
     }
 
-    /// A limit bounds messages, not offsets: over a gap the look may be wider than what is still wanted.
-    fn window_of_gap(&self) -> u64 {
+    /// The scan width inside a gap, or 0 outside one. The request's limit counts messages, not offsets, so a scan over
+    /// a gap may exceed it.
+    fn gap_window(&self) -> u64 {
         if self.window > RESPONSE_MESSAGES_MAX { self.window } else { 0 }
     }
 }
 
-/// The parts of a piece that consist of messages with this key.
-fn matching(piece: Piece, key: &[u8]) -> Vec<Piece> {
-    let mut parts: Vec<Piece> = Vec::new();
-    let Piece { run, routed_by, .. } = piece;
+/// Splits a run into the sub-runs whose messages have this key.
+fn filter_by_key(piece: MessageRun, key: &[u8]) -> Vec<MessageRun> {
+    let mut parts: Vec<MessageRun> = Vec::new();
+    let MessageRun { run, routed_by, .. } = piece;
     let v1::Run { topic, first_offset, timestamp_ms, messages } = run;
     for (offset, message) in (first_offset..).zip(messages) {
-        // All of them were checked when they were published.
+        // Parsing cannot fail: messages are validated when they are published.
         if MessageView::parse(&message).ok().is_none_or(|view| view.key != key) {
             continue;
         }
@@ -223,7 +224,7 @@ fn matching(piece: Piece, key: &[u8]) -> Vec<Piece> {
                     timestamp_ms,
                     messages: vec![message],
                 };
-                parts.push(Piece { first: run.first_offset, run, bytes, routed_by: routed_by.clone() });
+                parts.push(MessageRun { first: run.first_offset, run, bytes, routed_by: routed_by.clone() });
             }
         }
     }
@@ -235,14 +236,14 @@ impl Reader for ReaderService {
     type ReadStream = BoxStream<'static, Result<v1::ReadResponse, Status>>;
 
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let reading = self.begin(request.into_inner()).await.map_err(|r| self.gateway.status(&r))?;
-        let responses = futures::stream::unfold(Some(reading), |reading| async move {
-            let mut reading = reading?;
-            match reading.response().await {
-                Ok(Some(response)) => Some((Ok(response), Some(reading))),
+        let cursor = self.begin(request.into_inner()).await.map_err(|r| self.gateway.status(&r))?;
+        let responses = futures::stream::unfold(Some(cursor), |cursor| async move {
+            let mut cursor = cursor?;
+            match cursor.response().await {
+                Ok(Some(response)) => Some((Ok(response), Some(cursor))),
                 Ok(None) => None,
                 Err(refusal) => {
-                    let status = reading.gateway.status(&refusal);
+                    let status = cursor.gateway.status(&refusal);
                     Some((Err(status), None))
                 }
             }
@@ -251,12 +252,12 @@ impl Reader for ReaderService {
     }
 
     async fn peek(&self, request: Request<v1::PeekRequest>) -> Result<Response<v1::PeekResponse>, Status> {
-        let peeked = self.peek_checked(request.into_inner()).await;
+        let peeked = self.handle_peek(request.into_inner()).await;
         peeked.map(Response::new).map_err(|r| self.gateway.status(&r))
     }
 
     async fn trace(&self, request: Request<v1::TraceRequest>) -> Result<Response<v1::TraceResponse>, Status> {
-        let traced = self.trace_checked(request.into_inner()).await;
+        let traced = self.handle_trace(request.into_inner()).await;
         traced.map(Response::new).map_err(|r| self.gateway.status(&r))
     }
 }
@@ -267,7 +268,7 @@ mod tests {
     use prost::Message as _;
 
     #[test]
-    fn of_a_piece_the_messages_of_a_key_are_left_at_their_offsets() {
+    fn key_filter_preserves_offsets() {
         let message = |key: &'static str| {
             let message = v1::Message { key: Bytes::from_static(key.as_bytes()), ..Default::default() };
             Bytes::from(message.encode_to_vec())
@@ -275,9 +276,9 @@ mod tests {
         let messages: Vec<Bytes> = ["a", "b", "b", "", "b"].map(message).into();
         let bytes = messages.iter().map(Bytes::len).sum();
         let run = v1::Run { topic: "t".to_owned(), first_offset: 10, timestamp_ms: 5, messages };
-        let piece = Piece { first: run.first_offset, run, bytes, routed_by: None };
+        let piece = MessageRun { first: run.first_offset, run, bytes, routed_by: None };
         let found = |key: &str| {
-            let parts = matching(piece.clone(), key.as_bytes());
+            let parts = filter_by_key(piece.clone(), key.as_bytes());
             parts.iter().map(|part| (part.first(), part.end(), part.bytes)).collect::<Vec<_>>()
         };
         assert_eq!(found("b"), [(11, 13, 6), (14, 15, 3)]);

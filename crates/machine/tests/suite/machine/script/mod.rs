@@ -1,48 +1,51 @@
-//! The language of scenarios: one line is one entry.
+//! The interpreter of the command language of the golden scenarios (see `scenarios.rs`).
+//!
+//! Each line is one log entry, unless the table says "no entry". `T` is a topic, `S` a subscription, `P` a producer,
+//! `M` a mark, and `MS` a number of milliseconds.
 //!
 //! | command | meaning |
 //! |---|---|
-//! | `group N` | first line only: the machine of group N (default 1; 0 is the system group) |
-//! | `hello NODE BOOT`, `open-session MS`, `close-session ID`, `expire-node ID` | conversations |
-//! | `open-producer P MS [as=INSTANCE]`, `delete-producer P` | named conversations |
-//! | `as ID: OP`, `as ID#N: OP` | OP under session ID (default 1), as its next operation or as number N |
-//! | `again` | the entry before the last `again` or entry, byte for byte |
-//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread]`, `configure-topic …`, `delete-topic T` | topics |
-//! | `create-subscription S [lease=MS] [attempts=N] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [letters-max=N] [letters-bytes=N] [letters-age=MS] [priorities] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | subscriptions |
-//! | `change-topic T OPTION… [yes] [dry-run]`, `change-subscription S …` | changes only the named settings; `!OPTION` resets one |
-//! | `redrive S [FIRST-LAST]…`, `discard S [FIRST-LAST]…` | dead letters by their numbers; all without ranges |
-//! | `redrive-to-origin S [FIRST-LAST]…` | dead letters that wait in a subscription of a dead-letter topic, by their positions |
-//! | `seek S latest`, `seek S offset=N`, `seek S time=MS`, `seek S mark=M`, `mark S M`, `unmark S M` | places of a subscription |
-//! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | bindings; a filter may ask for headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
-//! | `bind-topic FROM TO FILTER[,FILTER]…`, `unbind-topic FROM TO FILTER` | bindings between topics |
-//! | `route T S VERSION FROM-TO [OFFSET*COUNT[OPTION…]]…` | what the leader found up to TO, not included, by ids of topic and subscription |
-//! | `publish T SUBJECT[*COUNT][OPTION…]… [mandatory] [auto]` | messages of ten bytes; `''` is the empty subject; an OPTION is `|key=K`, `|priority=N`, `|ttl=MS`, `|at=MS`, `|delay=MS`, `|id=ID` or `|empty` |
-//! | `cancel T OFFSET` | takes a scheduled message back, in a line of its own as a node does: not while a subscription has yet to come to it |
-//! | `publish-each T SUBJECT[*COUNT]… [auto] / T …` | such publishes to several topics, as one operation |
-//! | `attach N S CREDIT [priority=N] [who=IDENTITY] [epoch=N]`, `credit N C`, `detach N WRITTEN` | consumer N of the session |
-//! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `release …`, `nack-after MS N …` | settles |
-//! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | one settle with several verdicts |
-//! | `commit PART / PART…` | a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T SUBJECT[*COUNT]… [auto]` |
+//! | `group N` | first line only: run the state machine of group N (default 1; 0 is the system group) |
+//! | `open-node-session NODE BOOT`, `open-session MS`, `close-session ID`, `expire-node ID` | open and close sessions |
+//! | `open-producer P MS [as=INSTANCE]`, `delete-producer P` | open and delete producers |
+//! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
+//! | `again` | apply the operations of the previous entry again, unchanged |
+//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread]`, `configure-topic …`, `delete-topic T` | manage topics |
+//! | `create-subscription S [lease=MS] [attempts=N] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priorities] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
+//! | `change-topic T OPTION… [yes] [dry-run]`, `change-subscription S …` | change only the named settings; `!OPTION` resets one |
+//! | `redrive S [FIRST-LAST]…`, `discard S [FIRST-LAST]…` | redrive or discard dead letters by number, or all if no range is given |
+//! | `redrive-to-origin S [FIRST-LAST]…` | redrive messages of a subscription of a dead-letter topic, by position |
+//! | `seek S latest`, `seek S offset=N`, `seek S time=MS`, `seek S mark=M`, `mark S M`, `unmark S M` | seek, and manage marks |
+//! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | manage bindings; a filter may match headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
+//! | `bind-topic FROM TO FILTER[,FILTER]…`, `unbind-topic FROM TO FILTER` | manage bindings between topics |
+//! | `backfill T S VERSION FROM-TO [OFFSET*COUNT[OPTION…]]…` | the matches of the leader's scan; TO is exclusive, and T and S are ids |
+//! | `publish T SUBJECT[*COUNT][OPTION…]… [mandatory] [auto]` | publish messages of ten bytes; `''` is the empty subject; an OPTION is `|key=K`, `|priority=N`, `|ttl=MS`, `|at=MS`, `|delay=MS`, `|id=ID` or `|empty` |
+//! | `cancel T OFFSET` | cancel a scheduled message; alone on a line, it is refused, as on a node, until all backfills have passed the message |
+//! | `publish-each T SUBJECT[*COUNT]… [auto] / T …` | publish to several topics in one operation |
+//! | `attach N S CREDIT [priority=N] [identity=IDENTITY] [epoch=N]`, `credit N C`, `detach N WRITTEN` | manage consumer N of the session |
+//! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `release …`, `nack-after MS N …` | settle positions as consumer N |
+//! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | settle with several verdicts in one operation |
+//! | `commit PART / PART…` | commit; a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T SUBJECT[*COUNT]… [auto]` |
 //! | `commit-stored PART / PART…` | a commit that must store each of its messages |
-//! | `form NODE…`, `register NODE INCARNATION`, `create-namespace NAME SHARDS`, `delete-namespace NAME ID REVISION` | group 0 |
-//! | `keep-namespace NAME ID` | group 0, when a shard refused to be closed |
+//! | `form NODE…`, `register NODE INCARNATION`, `create-namespace NAME SHARDS`, `delete-namespace NAME ID REVISION` | operations of the system group |
+//! | `cancel-namespace-deletion NAME ID` | system group: abort a deletion after a shard refused to close |
 //! | `close-shard REVISION`, `open-shard REVISION [SHARD/SHARDS]` | the shard's part of deleting and creating its namespace |
-//! | `wait MS` | no entry: the next one is stamped so much later |
-//! | `tick` | one tick |
-//! | `compact` | the leader has read what is needed of blocks that are worth writing anew; nothing when there are none |
-//! | `look-sparse` | no entry: the leader searches entries with few unsettled messages, for a `compact` that comes later |
-//! | `gather` | the leader has read small blocks that follow each other; nothing when there are none |
-//! | `look-scattered` | no entry: the leader reads these, for a `gather` that comes later |
-//! | `look` | no entry: the leader reads that, for a `compact` that comes later |
-//! | `reload` | no entry: the machine is replaced by one out of its own rows |
-//! | `show` | no entry: the state |
-//! | `peek S [from=N] [limit=N] [ready] [leased] [delayed] [dead]` | no entry: what is in a subscription |
-//! | `trace T OFFSET SUBJECT` | no entry: where a message is, and what became of it |
-//! | `letters T` | no entry: where a topic's messages lie, and what they say of where they came from |
+//! | `wait MS` | no entry: advance the clock |
+//! | `tick` | run the timer tasks that are due |
+//! | `compact` | propose the prepared compaction, or else a new one if any block is worth compacting |
+//! | `prepare-compaction` | no entry: prepare a compaction for a later `compact` |
+//! | `prepare-sparse-compaction` | no entry: prepare a compaction of entries with few unsettled messages for a later `compact` |
+//! | `merge` | propose the prepared merge, or else a new one if there are small consecutive blocks |
+//! | `prepare-merge` | no entry: prepare a merge for a later `merge` |
+//! | `reload` | no entry: reload the state machine from its rows |
+//! | `show` | no entry: print the state |
+//! | `peek S [from=N] [limit=N] [ready] [leased] [delayed] [dead]` | no entry: print the messages of a subscription |
+//! | `trace T OFFSET SUBJECT` | no entry: print the state or outcome of a message in each subscription |
+//! | `blocks T` | no entry: print the location and provenance of each block of a topic |
 
 mod show;
 
-use crate::common::{self, Driver, Step, mark, record, sub, topic};
+use crate::common::{self, Driver, Step, mark, node_record, sub, topic};
 use bytes::Bytes;
 use quorate_machine::{
     BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits, DeadLetterRange,
@@ -55,25 +58,25 @@ use quorate_types::{
 };
 use std::time::Duration;
 
-/// A machine that is driven by lines of text.
+/// A state machine that is driven by scenario commands.
 pub(crate) struct Script {
     driver: Driver,
     last: Vec<Step>,
-    /// What the leader has read and not yet proposed.
-    looked: Option<Step>,
+    /// A compaction or merge that the leader has prepared but not yet proposed.
+    prepared: Option<Step>,
 }
 
 impl Script {
     pub(crate) fn new() -> Self {
-        Self { driver: Driver::new(common::SHARD), last: Vec::new(), looked: None }
+        Self { driver: Driver::new(common::SHARD), last: Vec::new(), prepared: None }
     }
 
-    /// Does one line and says what came of it.
-    pub(crate) fn entry(&mut self, line: &str) -> Vec<String> {
+    /// Executes one line and returns its output.
+    pub(crate) fn execute(&mut self, line: &str) -> Vec<String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
             ["group", id] => {
-                assert!(self.driver.log.is_empty(), "the group is chosen before the first entry");
+                assert!(self.driver.log.is_empty(), "`group` must precede the first entry");
                 self.driver = Driver::new(GroupId::new(number(id)));
                 return Vec::new();
             }
@@ -86,34 +89,34 @@ impl Script {
             ["trace", name, offset, subject] => {
                 return show::trace(&self.driver, &topic(name), number(offset), subject);
             }
-            ["letters", name] => return show::letters(self.driver.state(), &topic(name)),
+            ["blocks", name] => return show::blocks(self.driver.state(), &topic(name)),
             ["reload"] => {
                 self.driver.machine = self.driver.reloaded();
                 return Vec::new();
             }
             ["again"] => {}
-            ["look"] => {
-                self.looked = common::compacted(&self.driver);
+            ["prepare-compaction"] => {
+                self.prepared = common::compaction_proposal(&self.driver);
                 return Vec::new();
             }
-            ["look-sparse"] => {
-                self.looked = common::compacted_sparse(&self.driver);
+            ["prepare-sparse-compaction"] => {
+                self.prepared = common::sparse_compaction_proposal(&self.driver);
                 return Vec::new();
             }
-            ["compact"] => match self.looked.take().or_else(|| common::compacted(&self.driver)) {
+            ["compact"] => match self.prepared.take().or_else(|| common::compaction_proposal(&self.driver)) {
                 Some(step) => self.last = vec![step],
                 None => return vec!["nothing to compact".to_owned()],
             },
-            ["look-scattered"] => {
-                self.looked = common::gathered(&self.driver, 2);
+            ["prepare-merge"] => {
+                self.prepared = common::merge_proposal(&self.driver, 2);
                 return Vec::new();
             }
-            ["gather"] => match self.looked.take().or_else(|| common::gathered(&self.driver, 2)) {
+            ["merge"] => match self.prepared.take().or_else(|| common::merge_proposal(&self.driver, 2)) {
                 Some(step) => self.last = vec![step],
-                None => return vec!["nothing to gather".to_owned()],
+                None => return vec!["nothing to merge".to_owned()],
             },
             _ => {
-                if let Some(refused) = self.cancelled_early(&words) {
+                if let Some(refused) = self.refuse_early_cancel(&words) {
                     return vec![refused];
                 }
                 self.last = line.split(" ; ").map(|op| self.step(op.trim())).collect();
@@ -124,15 +127,15 @@ impl Script {
         show::applied(&applied)
     }
 
-    /// Why a node does not even propose to cancel a message.
-    fn cancelled_early(&self, words: &[&str]) -> Option<String> {
+    /// The refusal that a node returns for a `cancel` without proposing it, if any.
+    fn refuse_early_cancel(&self, words: &[&str]) -> Option<String> {
         let ["cancel", name, offset] = words else { return None };
-        let passed = self.driver.state().check_passed(&topic(name), number(offset));
-        passed.err().map(|refusal| format!("refused {refusal}"))
+        let passed = self.driver.state().check_backfills_passed(&topic(name), number(offset));
+        passed.err().map(|error| show::refused(&error))
     }
 
-    /// What must hold at the end of every scenario: another replica has come to the same state.
-    pub(crate) fn finish(&self) {
+    /// Checks that another replica reaches the same state by applying the scenario's log.
+    pub(crate) fn check_replay(&self) {
         let mut other = Machine::new(self.driver.machine.group());
         self.driver.log.iter().for_each(|(id, batch)| drop(other.apply(*id, batch)));
         assert_eq!(other.image(), self.driver.machine.image());
@@ -141,15 +144,15 @@ impl Script {
 
     fn step(&mut self, line: &str) -> Step {
         let (session, sequence, line) = match line.strip_prefix("as ").and_then(|l| l.split_once(": ")) {
-            Some((who, op)) => match who.split_once('#') {
+            Some((sender, op)) => match sender.split_once('#') {
                 Some((id, sequence)) => (number(id), Some(number(sequence)), op),
-                None => (number(who), None, op),
+                None => (number(sender), None, op),
             },
             None => (1, None, line),
         };
         let session = SessionId::new(session);
-        let (op, fragment) = operation(line, session);
-        if is_unnumbered(&op) {
+        let (op, fragment) = parse_operation(line, session);
+        if needs_no_session(&op) {
             return Step { envelope: Envelope { origin: Origin::Leader, op }, fragment };
         }
         match sequence {
@@ -161,28 +164,29 @@ impl Script {
     }
 }
 
-/// What opens a conversation, what the leader proposes, and all of group 0 has no session here.
-fn is_unnumbered(op: &Op) -> bool {
+/// Whether scenarios apply the operation without a session: session management, the leader's own operations and
+/// operations of the system group.
+fn needs_no_session(op: &Op) -> bool {
     matches!(
         op,
-        Op::Hello { .. }
+        Op::OpenNodeSession { .. }
             | Op::OpenSession { .. }
             | Op::OpenProducer { .. }
             | Op::CloseSession { .. }
             | Op::ExpireNode { .. }
             | Op::Tick
-            | Op::Route { .. }
+            | Op::Backfill { .. }
             | Op::FormCluster { .. }
             | Op::RegisterNode { .. }
             | Op::CreateNamespace { .. }
-            | Op::KeepNamespace { .. }
+            | Op::CancelNamespaceDeletion { .. }
             | Op::DeleteNamespace { .. }
             | Op::PutQuota { .. }
             | Op::DeleteQuota { .. }
     )
 }
 
-fn operation(line: &str, session: SessionId) -> (Op, Bytes) {
+fn parse_operation(line: &str, session: SessionId) -> (Op, Bytes) {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [name, args @ ..] = &words[..] else { panic!("an empty operation") };
     if *name == "publish" {
@@ -196,13 +200,13 @@ fn operation(line: &str, session: SessionId) -> (Op, Bytes) {
         let (mut settles, mut publishes) = (Vec::new(), Vec::new());
         for part in args.split(|word| *word == "/").filter(|part| !part.is_empty()) {
             match part {
-                [name @ ("ack" | "nack" | "reject"), s, who, ranges @ ..] => {
-                    let (who, epoch) = who.split_once(':').unwrap_or((who, "0"));
+                [name @ ("ack" | "nack" | "reject"), s, identity, ranges @ ..] => {
+                    let (identity, epoch) = identity.split_once(':').unwrap_or((identity, "0"));
                     settles.push(CommitSettle {
                         subscription: sub(s),
-                        token: common::identity(u8::try_from(number(who)).unwrap(), 0).unwrap().token,
+                        token: common::identity(u8::try_from(number(identity)).unwrap(), 0).unwrap().token,
                         epoch: number(epoch),
-                        settlements: settlements(named_verdict(name), ranges),
+                        settlements: settlements(parse_verdict(name), ranges),
                     });
                 }
                 part => publishes.push(publish(part)),
@@ -214,10 +218,10 @@ fn operation(line: &str, session: SessionId) -> (Op, Bytes) {
         }
         return (op, fragment);
     }
-    let op = conversation(name, args)
-        .or_else(|| metadata(name, args))
-        .or_else(|| delivery(name, args, session))
-        .or_else(|| system(name, args));
+    let op = session_op(name, args)
+        .or_else(|| metadata_op(name, args))
+        .or_else(|| delivery_op(name, args, session))
+        .or_else(|| system_op(name, args));
     (op.unwrap_or_else(|| panic!("not a command: {line:?}")), Bytes::new())
 }
 
@@ -231,17 +235,17 @@ fn publish(args: &[&str]) -> (Publish, Bytes) {
         [runs @ .., "mandatory"] => (true, runs),
         runs => (false, runs),
     };
-    let runs: Vec<(&str, u32, MessageOptions)> = runs.iter().map(|word| run(word)).collect();
+    let runs: Vec<(&str, u32, MessageOptions)> = runs.iter().map(|word| parse_run(word)).collect();
     let (publish, fragment) = common::publish_with(name, &runs);
     (Publish { create_topic: auto, mandatory, ..publish }, fragment)
 }
 
-/// `SUBJECT[*COUNT][|OPTION]…`
-fn run(word: &str) -> (&str, u32, MessageOptions) {
+/// Parses `SUBJECT[*COUNT][|OPTION]…`.
+fn parse_run(word: &str) -> (&str, u32, MessageOptions) {
     let mut parts = word.split('|');
     let head = parts.next().unwrap_or_default();
     let (subject, count) = match head.split_once('*') {
-        Some((subject, count)) if count.parse::<u32>().is_ok() => (subject, small(count)),
+        Some((subject, count)) if count.parse::<u32>().is_ok() => (subject, number_u32(count)),
         _ => (head, 1),
     };
     let mut options = MessageOptions::default();
@@ -260,16 +264,16 @@ fn run(word: &str) -> (&str, u32, MessageOptions) {
     (if subject == "''" { "" } else { subject }, count, options)
 }
 
-fn conversation(name: &str, args: &[&str]) -> Option<Op> {
+fn session_op(name: &str, args: &[&str]) -> Option<Op> {
     Some(match (name, args) {
-        ("hello", [node, boot]) => {
-            Op::Hello { node: NodeId::new(number(node)), boot: BootId::new(number(boot)) }
+        ("open-node-session", [node, boot]) => {
+            Op::OpenNodeSession { node: NodeId::new(number(node)), boot: BootId::new(number(boot)) }
         }
         ("open-session", [ms]) => {
             Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_millis(number(ms)) }
         }
         ("open-producer", [p, ms, options @ ..]) => {
-            let instance = u8::try_from(option(options, "as").unwrap_or(0)).unwrap();
+            let instance = u8::try_from(number_option(options, "as").unwrap_or(0)).unwrap();
             common::open_producer(p, instance, number(ms))
         }
         ("delete-producer", [p]) => Op::DeleteProducer { producer: common::producer(p) },
@@ -280,32 +284,36 @@ fn conversation(name: &str, args: &[&str]) -> Option<Op> {
     })
 }
 
-fn metadata(name: &str, args: &[&str]) -> Option<Op> {
+fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
     Some(match (name, args) {
         ("create-topic", [t, options @ ..]) => {
-            Op::CreateTopic { topic: topic(t), config: retention(options) }
+            Op::CreateTopic { topic: topic(t), config: topic_config(options) }
         }
-        ("configure-topic", [t, options @ ..]) => common::configure_topic(topic(t), retention(options)),
+        ("configure-topic", [t, options @ ..]) => common::configure_topic(topic(t), topic_config(options)),
         ("change-topic", [t, options @ ..]) => {
-            let settings = named(options, |options| retention(options).into_settings());
+            let settings = named_settings(options, |options| topic_config(options).into_settings());
             Op::ConfigureTopic { topic: topic(t), settings, mode: mode(options) }
         }
         ("change-subscription", [s, options @ ..]) => {
-            let settings = named(options, |options| subscription(options).into_settings());
+            let settings = named_settings(options, |options| subscription_config(options).into_settings());
             Op::ConfigureSubscription { subscription: sub(s), settings, mode: mode(options) }
         }
         ("delete-topic", [t]) => Op::DeleteTopic { topic: topic(t) },
         ("create-subscription", [s, options @ ..]) => {
             let create_topic = options.contains(&"auto");
-            Op::CreateSubscription { subscription: sub(s), config: subscription(options), create_topic }
+            Op::CreateSubscription {
+                subscription: sub(s),
+                config: subscription_config(options),
+                create_topic,
+            }
         }
         ("delete-subscription", [s]) => Op::DeleteSubscription { subscription: sub(s) },
         ("cancel", [t, offset]) => Op::Cancel { topic: topic(t), offset: number(offset) },
-        ("redrive", [s, ranges @ ..]) => Op::Redrive { subscription: sub(s), letters: dead_letters(ranges) },
+        ("redrive", [s, ranges @ ..]) => Op::Redrive { subscription: sub(s), numbers: dead_letters(ranges) },
         ("redrive-to-origin", [s, ranges @ ..]) => {
             Op::RedriveToOrigin { subscription: sub(s), positions: dead_letters(ranges) }
         }
-        ("discard", [s, ranges @ ..]) => Op::Discard { subscription: sub(s), letters: dead_letters(ranges) },
+        ("discard", [s, ranges @ ..]) => Op::Discard { subscription: sub(s), numbers: dead_letters(ranges) },
         ("purge", [s]) => Op::Purge { subscription: sub(s) },
         ("seek", [s, to]) => Op::Seek { subscription: sub(s), to: seek_to(to) },
         ("mark", [s, m]) => Op::Mark { subscription: sub(s), mark: mark(m) },
@@ -317,15 +325,15 @@ fn metadata(name: &str, args: &[&str]) -> Option<Op> {
             start: start(rest),
             create_topic: rest.contains(&"auto"),
         },
-        ("route", [t, s, version, range, matches @ ..]) => {
+        ("backfill", [t, s, version, range, matches @ ..]) => {
             let (from, to) = range.split_once('-').unwrap();
-            Op::Route {
+            Op::Backfill {
                 topic: TopicId::new(number(t)),
                 subscription: SubscriptionId::new(number(s)),
                 version: number(version),
                 from: number(from),
                 to: number(to),
-                matches: matches.iter().map(|m| found(m)).collect(),
+                matches: matches.iter().map(|m| parse_match(m)).collect(),
             }
         }
         ("unbind", [t, s, f]) => {
@@ -343,54 +351,54 @@ fn metadata(name: &str, args: &[&str]) -> Option<Op> {
     })
 }
 
-fn delivery(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
+fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
     let consumer = |n: &str| ConsumerId { session, number: number(n) };
     Some(match (name, args) {
         ("attach", [n, s, credit, options @ ..]) => Op::Attach {
             consumer: consumer(n),
             subscription: sub(s),
-            credit: small(credit),
+            credit: number_u32(credit),
             priority: priority(options),
             identity: identity(options),
         },
-        ("credit", [n, credit]) => Op::SetCredit { consumer: consumer(n), credit: small(credit) },
+        ("credit", [n, credit]) => Op::SetCredit { consumer: consumer(n), credit: number_u32(credit) },
         ("detach", [n, written]) => Op::Detach { consumer: consumer(n), written: number(written) },
         ("ack" | "nack" | "reject" | "extend" | "release", [n, ranges @ ..]) => {
-            Op::Settle { consumer: consumer(n), settlements: settlements(named_verdict(name), ranges) }
+            Op::Settle { consumer: consumer(n), settlements: settlements(parse_verdict(name), ranges) }
         }
         ("settle", [n, parts @ ..]) => {
             let parts = parts
                 .split(|word| *word == "/")
-                .flat_map(|part| settlements(named_verdict(part[0]), &part[1..]));
+                .flat_map(|part| settlements(parse_verdict(part[0]), &part[1..]));
             Op::Settle { consumer: consumer(n), settlements: parts.collect() }
         }
         ("nack-after", [ms, n, ranges @ ..]) => {
-            let verdict = Verdict::NackAfter { delay_ms: small(ms) };
+            let verdict = Verdict::NackAfter { delay_ms: number_u32(ms) };
             Op::Settle { consumer: consumer(n), settlements: settlements(verdict, ranges) }
         }
         _ => return None,
     })
 }
 
-fn system(name: &str, args: &[&str]) -> Option<Op> {
+fn system_op(name: &str, args: &[&str]) -> Option<Op> {
     let namespace = |n: &str| NamespaceName::parse(n).unwrap();
     Some(match (name, args) {
         ("form", nodes) => {
-            Op::FormCluster { nodes: nodes.iter().map(|n| record(number(n), number(n))).collect() }
+            Op::FormCluster { nodes: nodes.iter().map(|n| node_record(number(n), number(n))).collect() }
         }
         ("register", [node, incarnation]) => {
-            Op::RegisterNode { node: record(number(node), number(incarnation)) }
+            Op::RegisterNode { node: node_record(number(node), number(incarnation)) }
         }
         ("create-namespace", [n, shards]) => {
-            Op::CreateNamespace { namespace: namespace(n), shards: small(shards) }
+            Op::CreateNamespace { namespace: namespace(n), shards: number_u32(shards) }
         }
         ("delete-namespace", [n, id, revision]) => {
             let id = NamespaceId::new(number(id));
             Op::DeleteNamespace { namespace: namespace(n), id, revision: number(revision) }
         }
         ("close-shard", [revision]) => Op::CloseShard { revision: number(revision) },
-        ("keep-namespace", [n, id]) => {
-            Op::KeepNamespace { namespace: namespace(n), id: NamespaceId::new(number(id)) }
+        ("cancel-namespace-deletion", [n, id]) => {
+            Op::CancelNamespaceDeletion { namespace: namespace(n), id: NamespaceId::new(number(id)) }
         }
         ("open-shard", [revision, place @ ..]) => Op::OpenShard {
             revision: number(revision),
@@ -400,19 +408,20 @@ fn system(name: &str, args: &[&str]) -> Option<Op> {
     })
 }
 
-/// `SHARD/SHARDS`.
+/// Parses `SHARD/SHARDS`.
 fn shard_place(word: &str) -> ShardPlace {
     let (shard, shards) = word.split_once('/').unwrap();
-    ShardPlace { shard: small(shard), shards: Shards::new(small(shards)).unwrap() }
+    ShardPlace { shard: number_u32(shard), shards: Shards::new(number_u32(shards)).unwrap() }
 }
 
-fn named_verdict(name: &str) -> Verdict {
+fn parse_verdict(name: &str) -> Verdict {
     match name {
         "ack" => Verdict::Ack,
         "nack" => Verdict::Nack,
         "release" => Verdict::Release,
         "extend" => Verdict::Extend,
-        _ => Verdict::Reject,
+        "reject" => Verdict::Reject,
+        _ => panic!("not a verdict: {name:?}"),
     }
 }
 
@@ -420,14 +429,14 @@ fn settlements(verdict: Verdict, ranges: &[&str]) -> Vec<Settlement> {
     ranges.iter().map(|range| settlement(range, verdict)).collect()
 }
 
-/// `FIRST-LAST@ATTEMPT`, or `POSITION@ATTEMPT`.
+/// Parses `FIRST-LAST@ATTEMPT` or `POSITION@ATTEMPT`. The attempt defaults to 1.
 fn settlement(range: &str, verdict: Verdict) -> Settlement {
     let (range, attempt) = range.split_once('@').unwrap_or((range, "1"));
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    Settlement { first: number(first), last: number(last), attempt: small(attempt), verdict }
+    Settlement { first: number(first), last: number(last), attempt: number_u32(attempt), verdict }
 }
 
-/// `FIRST-LAST`, or `NUMBER`; all when there are none.
+/// Parses ranges of the form `FIRST-LAST` or `NUMBER`. An empty list selects all dead letters.
 fn dead_letters(ranges: &[&str]) -> Vec<DeadLetterRange> {
     let range = |range: &&str| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -437,7 +446,7 @@ fn dead_letters(ranges: &[&str]) -> Vec<DeadLetterRange> {
 }
 
 /// The settings that `options` name. An option with a leading `!` resets its setting.
-fn named<S: PartialEq>(options: &[&str], settings: impl Fn(&[&str]) -> Vec<S>) -> Vec<S> {
+fn named_settings<S: PartialEq>(options: &[&str], settings: impl Fn(&[&str]) -> Vec<S>) -> Vec<S> {
     let names: Vec<&str> = options.iter().map(|option| option.trim_start_matches('!')).collect();
     let is_named = settings(&names).into_iter().zip(settings(&[])).map(|(named, default)| named != default);
     settings(options)
@@ -455,34 +464,36 @@ fn mode(options: &[&str]) -> ConfigureMode {
     }
 }
 
-fn retention(options: &[&str]) -> TopicConfig {
+fn topic_config(options: &[&str]) -> TopicConfig {
     TopicConfig {
-        retention_age: option(options, "age").map(Duration::from_millis),
-        retention_bytes: option(options, "bytes"),
-        ttl: option(options, "ttl").map(Duration::from_millis),
-        alternate_topic: word(options, "alternate").map(topic),
+        retention_age: number_option(options, "age").map(Duration::from_millis),
+        retention_bytes: number_option(options, "bytes"),
+        ttl: number_option(options, "ttl").map(Duration::from_millis),
+        alternate_topic: text_option(options, "alternate").map(topic),
         compacted: options.contains(&"compacted"),
-        message_id_window: option(options, "window").map(Duration::from_millis),
+        message_id_window: number_option(options, "window").map(Duration::from_millis),
         spread_by_key: options.contains(&"spread"),
     }
 }
 
-fn subscription(options: &[&str]) -> SubscriptionConfig {
+fn subscription_config(options: &[&str]) -> SubscriptionConfig {
     let default = SubscriptionConfig::default();
     SubscriptionConfig {
-        lease_timeout: option(options, "lease").map_or(default.lease_timeout, Duration::from_millis),
-        max_attempts: option(options, "attempts").map(|n| u32::try_from(n).unwrap()),
-        backoff: word(options, "backoff").map_or(Backoff::None, backoff),
-        dead_letter_topic: word(options, "dead").map(topic),
+        lease_timeout: number_option(options, "lease").map_or(default.lease_timeout, Duration::from_millis),
+        max_attempts: number_option(options, "attempts").map(|n| u32::try_from(n).unwrap()),
+        backoff: text_option(options, "backoff").map_or(Backoff::None, backoff),
+        dead_letter_topic: text_option(options, "dead").map(topic),
         dead_letters: DeadLetterLimits {
-            age: option(options, "letters-age").map_or(default.dead_letters.age, Duration::from_millis),
-            messages_max: option(options, "letters-max").unwrap_or(default.dead_letters.messages_max),
-            bytes_max: option(options, "letters-bytes").unwrap_or(default.dead_letters.bytes_max),
+            age: number_option(options, "dead-letters-age")
+                .map_or(default.dead_letters.age, Duration::from_millis),
+            messages_max: number_option(options, "dead-letters-max")
+                .unwrap_or(default.dead_letters.messages_max),
+            bytes_max: number_option(options, "dead-letters-bytes").unwrap_or(default.dead_letters.bytes_max),
         },
         dead_letter_expired: options.contains(&"expired"),
         backlog: BacklogLimit {
-            messages_max: option(options, "messages-max"),
-            bytes_max: option(options, "bytes-max"),
+            messages_max: number_option(options, "messages-max"),
+            bytes_max: number_option(options, "bytes-max"),
             when_full: match options {
                 _ if options.contains(&"drop-oldest") => WhenFull::DropOldest,
                 _ if options.contains(&"dead-letter-oldest") => WhenFull::DeadLetterOldest,
@@ -494,7 +505,7 @@ fn subscription(options: &[&str]) -> SubscriptionConfig {
     }
 }
 
-/// `fixed:MS`, `linear:STEP_MS:MAX_MS` or `exponential:FIRST_MS:MAX_MS`.
+/// Parses `fixed:MS`, `linear:STEP_MS:MAX_MS` or `exponential:FIRST_MS:MAX_MS`.
 fn backoff(text: &str) -> Backoff {
     let ms = |word: &str| Duration::from_millis(number(word));
     match text.split(':').collect::<Vec<_>>()[..] {
@@ -506,8 +517,8 @@ fn backoff(text: &str) -> Backoff {
 }
 
 fn start(options: &[&str]) -> Start {
-    let time = option(options, "time").map(|ms| Start::Time(Millis::new(ms)));
-    option(options, "start").map(Start::Offset).or(time).unwrap_or_default()
+    let time = number_option(options, "time").map(|ms| Start::Time(Millis::new(ms)));
+    number_option(options, "start").map(Start::Offset).or(time).unwrap_or_default()
 }
 
 fn seek_to(word: &str) -> SeekTo {
@@ -516,13 +527,13 @@ fn seek_to(word: &str) -> SeekTo {
         Some(("offset", offset)) => SeekTo::Start(Start::Offset(number(offset))),
         Some(("time", ms)) => SeekTo::Start(Start::Time(Millis::new(number(ms)))),
         Some(("mark", name)) => SeekTo::Mark(mark(name)),
-        _ => panic!("not a place: {word:?}"),
+        _ => panic!("not a seek target: {word:?}"),
     }
 }
 
-/// `OFFSET*COUNT`, or `OFFSET`, with options.
-fn found(word: &str) -> Match {
-    let (offset, count, options) = run(word);
+/// Parses `OFFSET[*COUNT][|OPTION]…`.
+fn parse_match(word: &str) -> Match {
+    let (offset, count, options) = parse_run(word);
     Match { offset: number(offset), count: u64::from(count), options }
 }
 
@@ -541,15 +552,15 @@ fn priority(options: &[&str]) -> i32 {
 }
 
 fn identity(options: &[&str]) -> Option<ConsumerIdentity> {
-    let who = u8::try_from(option(options, "who").unwrap_or(0)).unwrap();
-    common::identity(who, option(options, "epoch").unwrap_or(0))
+    let identity = u8::try_from(number_option(options, "identity").unwrap_or(0)).unwrap();
+    common::identity(identity, number_option(options, "epoch").unwrap_or(0))
 }
 
-pub(super) fn option(options: &[&str], name: &str) -> Option<u64> {
-    word(options, name).map(number)
+pub(super) fn number_option(options: &[&str], name: &str) -> Option<u64> {
+    text_option(options, name).map(number)
 }
 
-fn word<'a>(options: &[&'a str], name: &str) -> Option<&'a str> {
+fn text_option<'a>(options: &[&'a str], name: &str) -> Option<&'a str> {
     options.iter().find_map(|o| o.strip_prefix(name)?.strip_prefix('='))
 }
 
@@ -557,6 +568,6 @@ fn number(word: &str) -> u64 {
     if word == "max" { u64::MAX } else { word.parse().unwrap_or_else(|_| panic!("not a number: {word:?}")) }
 }
 
-fn small(word: &str) -> u32 {
+fn number_u32(word: &str) -> u32 {
     u32::try_from(number(word)).unwrap()
 }

@@ -1,18 +1,19 @@
-//! What a scenario shows: replies, effects and state as short lines.
+//! Formats replies, effects and state as the output lines of the golden scenarios.
 
-use super::option;
+use super::number_option;
 use crate::common::Driver;
 use quorate_machine::{
-    Answer, Appended, Applied, BlockSlice, Death, Deletion, Effect, Ended, History, LeaseRun, Ledger,
-    Machine, Outcome, PeekStates, Peeked, PeekedState, Reply, Scan, Shard, System, TraceRoute,
+    Answer, Appended, Applied, BlockSlice, Death, Deletion, Effect, FinishedRun, History, LeaseRun, Machine,
+    MessageCounters, OpError, Outcome, PeekStates, PeekedRun, PeekedState, Reply, Scan, Shard, System,
+    TraceRoute,
 };
 use quorate_types::{Millis, NodeId, SubscriptionName, TopicName};
 use std::fmt::Display;
 
-/// Nodes of the scenarios that may have consumers.
+/// Ids of the nodes whose consumers `show` lists.
 const NODES: std::ops::Range<u64> = 1..6;
 
-/// Replies in the order of the operations, then effects in theirs.
+/// One line per reply, followed by one line per effect.
 pub(super) fn applied(applied: &Applied) -> Vec<String> {
     applied.replies.iter().map(reply).chain(applied.effects.iter().map(effect)).collect()
 }
@@ -21,8 +22,8 @@ fn reply(reply: &Reply) -> String {
     match reply {
         Ok(Answer::Done | Answer::Configured(Deletion { messages: 0, .. })) => "done".to_owned(),
         Ok(Answer::SessionOpened { session }) => format!("session {session}"),
-        Ok(Answer::ProducerOpened { session, epoch, last }) => {
-            format!("producer in session {session}: epoch {epoch} last {last}")
+        Ok(Answer::ProducerOpened { session, epoch, last_sequence }) => {
+            format!("producer in session {session}: epoch {epoch} last sequence {last_sequence}")
         }
         Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded }) => {
             published(&Appended {
@@ -34,9 +35,9 @@ fn reply(reply: &Reply) -> String {
             })
         }
         Ok(Answer::PublishedEach { outcomes, .. }) => {
-            let each = |o: &Result<Appended, _>| match o {
+            let each = |o: &Result<Appended, OpError>| match o {
                 Ok(appended) => published(appended),
-                Err(refusal) => format!("refused {refusal}"),
+                Err(error) => refused(error),
             };
             join(outcomes.iter().map(each), " / ")
         }
@@ -51,21 +52,26 @@ fn reply(reply: &Reply) -> String {
             format!("deletes {messages} messages, {bytes} bytes")
         }
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
-        Ok(Answer::Cancelled { subscriptions }) => format!("cancelled in {subscriptions}"),
+        Ok(Answer::Cancelled { subscriptions }) => format!("cancelled in {subscriptions} subscriptions"),
         Ok(Answer::NamespaceCreated { id, groups, revision }) => {
             format!("namespace {id}: groups {} revision {revision}", join(groups, " "))
         }
-        Ok(Answer::DeadLetters { messages, left }) => {
-            let more = left.map(|left| format!(", left {}-{}", left.first, left.last)).unwrap_or_default();
+        Ok(Answer::DeadLetters { messages, remaining }) => {
+            let more =
+                remaining.map(|left| format!(", remaining {}-{}", left.first, left.last)).unwrap_or_default();
             format!("{messages} dead letters{more}")
         }
-        Ok(Answer::Restored { next, hash }) => format!("restored before step {next}: {hash}"),
-        Err(refusal) => format!("refused {refusal}"),
+        Ok(Answer::Restored { next, hash }) => format!("restored, next step {next}, hash {hash}"),
+        Err(error) => refused(error),
     }
 }
 
+pub(super) fn refused(error: &OpError) -> String {
+    format!("refused {}: {error}", error.reason())
+}
+
 fn published(appended: &Appended) -> String {
-    let before = appended.duplicate_of.map(|log_id| format!(" by entry {} before", log_id.index));
+    let duplicate = appended.duplicate_of.map(|log_id| format!(" (duplicate of entry {})", log_id.index));
     let (offsets, routed) = (span(appended.first_offset, u64::from(appended.count)), appended.routed);
     let discarded = appended.discarded.iter().map(|d| span(d.first.into(), d.count.into()));
     let discarded = if appended.discarded.is_empty() {
@@ -73,7 +79,7 @@ fn published(appended: &Appended) -> String {
     } else {
         format!(", discarded {}", join(discarded, " "))
     };
-    format!("published {offsets} to {routed}{}{discarded}", before.unwrap_or_default())
+    format!("published {offsets} routed {routed}{}{discarded}", duplicate.unwrap_or_default())
 }
 
 fn effect(effect: &Effect) -> String {
@@ -82,14 +88,14 @@ fn effect(effect: &Effect) -> String {
             format!("deliver {} on node {}: {}", d.consumer, d.node, join(d.runs.iter().map(run), ", "))
         }
         Effect::CloseConsumer { node, consumer, refusal } => {
-            format!("close {consumer} on node {node}: {refusal}")
+            format!("close {consumer} on node {node}: {}: {refusal}", refusal.reason())
         }
         Effect::DropBlock { index } => format!("drop block {index}"),
         Effect::PlacementChanged => "placement changed".to_owned(),
     }
 }
 
-/// Positions, then topic id and offsets, then the attempt.
+/// Formats a lease as its positions, its topic id and offsets, and its attempt.
 fn run(run: &LeaseRun) -> String {
     let (positions, offsets) = (span(run.position, run.count), span(run.offset, run.count));
     format!("{positions} (topic {} {offsets}) attempt {}", run.topic, run.attempt)
@@ -106,7 +112,7 @@ fn join<T: Display>(parts: impl IntoIterator<Item = T>, by: &str) -> String {
     parts.into_iter().map(|p| p.to_string()).collect::<Vec<_>>().join(by)
 }
 
-/// The state in a few lines.
+/// The output of `show`: a summary of the whole state.
 pub(super) fn state(driver: &Driver) -> Vec<String> {
     let machine = &driver.machine;
     let mut lines = Vec::new();
@@ -119,20 +125,20 @@ pub(super) fn state(driver: &Driver) -> Vec<String> {
             .map(|s| format!("session {}: node {} boot {}", s.session, s.node, s.boot)),
     );
     lines.extend(machine.producers().map(|p| {
-        let silent = machine.now().get() - p.seen.get();
+        let idle_ms = machine.now().get() - p.last_active.get();
         format!(
-            "producer {}: session {} epoch {} last {} silent for {silent} of {} ms",
+            "producer {}: session {} epoch {} last sequence {} idle for {idle_ms} of {} ms",
             p.name,
             p.session,
             p.epoch,
-            p.last,
+            p.last_sequence,
             p.timeout.as_millis()
         )
     }));
     if machine.shard().is_some() {
         lines.push(format!("blocks: {}", join(machine.live_blocks(), " ")));
         let waste = machine.shard().map_or(0, Shard::compactable_bytes);
-        lines.extend((waste > 0).then(|| format!("worth writing anew: {waste} bytes less")));
+        lines.extend((waste > 0).then(|| format!("compaction would free {waste} bytes")));
         lines.push(due(machine));
     }
     lines
@@ -152,41 +158,41 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
         let (first, next, messages, unrouted) =
             (topic.first_offset, topic.next_offset, topic.messages, topic.unrouted);
         lines.push(format!(
-            "topic {}: first {first} next {next} kept {messages} unrouted {unrouted}",
+            "topic {}: first {first} next {next} stored {messages} unrouted {unrouted}",
             topic.name
         ));
         if topic.keys > 0 {
-            lines.push(format!("  keeps the newest of {} keys, {} bytes", topic.keys, topic.needed_bytes));
+            lines.push(format!("  compacted: {} keys, {} bytes", topic.keys, topic.newest_bytes));
         }
         if topic.message_ids > 0 {
-            lines.push(format!("  remembers {} message ids", topic.message_ids));
+            lines.push(format!("  message ids: {}", topic.message_ids));
         }
         lines.extend(topic.bindings.iter().map(|b| format!("  {} -> {}", b.selector, b.subscription)));
-        lines.extend(topic.onward.iter().map(|b| format!("  {} -> topic {}", b.filter, b.to)));
-        lines.extend(topic.config.alternate_topic.iter().map(|to| format!("  else -> topic {to}")));
+        lines.extend(topic.topic_bindings.iter().map(|b| format!("  {} -> topic {}", b.filter, b.to)));
+        lines.extend(topic.config.alternate_topic.iter().map(|to| format!("  alternate topic {to}")));
     }
     for subscription in shard.subscriptions() {
         let oldest = subscription.oldest_unsettled.map_or("none".to_owned(), |p| p.to_string());
         lines.push(format!(
             "subscription {}: {} oldest {oldest}",
             subscription.name,
-            places(&subscription.ledger)
+            format_counters(&subscription.counters)
         ));
         if subscription.dead_letters.is_full {
-            lines.push("  keeps no more dead letters".to_owned());
+            lines.push("  dead letters are full".to_owned());
         }
         if let Some(bytes) = subscription.backlog_bytes {
-            lines.push(format!("  unsettled {bytes} bytes"));
+            lines.push(format!("  backlog {bytes} bytes"));
         }
-        for at in &subscription.catching_up {
-            lines.push(format!("  catches up with {} from {} to {}", at.topic, at.offset, at.next_offset));
+        for at in &subscription.backfills {
+            lines.push(format!("  backfill of {} from {} to {}", at.topic, at.offset, at.next_offset));
         }
         for mark in &subscription.marks {
             let offsets = mark.offsets.iter().map(|(topic, offset)| format!("{topic} {offset}"));
             lines.push(format!("  mark {} at {}: {}", mark.name, mark.at.get(), join(offsets, ", ")));
         }
         if let Some(active) = subscription.active {
-            let line = shard.consumers_at(&subscription.name).into_iter().map(|c| c.consumer);
+            let line = shard.consumers_of_subscription(&subscription.name).into_iter().map(|c| c.consumer);
             lines.push(format!("  active {active} of {}", join(line, " ")));
         }
     }
@@ -197,46 +203,48 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             "scan: topic {topic} for subscription {subscription} from {from} to {to}, version {version}: {selectors}"
         ));
     }
-    for view in NODES.flat_map(|n| shard.consumers_of(NodeId::new(n))) {
+    for view in NODES.flat_map(|n| shard.consumers_on_node(NodeId::new(n))) {
         let (id, name, held, credit) = (view.consumer, view.subscription_name, view.outstanding, view.credit);
         lines.push(format!("consumer {id} of {name}: holds {held} of {credit}"));
         lines.extend(shard.leases_of(id).iter().map(|lease| format!("  {}", run(lease))));
     }
 }
 
-/// What each block of a topic says: offsets, where it lies, where it came from, and why.
-pub(super) fn letters(shard: &Shard, name: &TopicName) -> Vec<String> {
+/// The output of `blocks`: for each block of a topic, its offsets, its location in the log, its origin and why it was
+/// dead-lettered.
+pub(super) fn blocks(shard: &Shard, name: &TopicName) -> Vec<String> {
     let topic = shard.topic(name).unwrap();
     let slices = shard.locate(topic.id, topic.first_offset, topic.next_offset);
     let line = |slice: &BlockSlice| {
-        let (here, at) = (span(slice.offset, u64::from(slice.count)), slice.stamp.get());
-        let place = format!("entry {} fragment {} slot {}", slice.index, slice.fragment, slice.slot);
-        let origin = slice.provenance.as_ref().map_or("its own".to_owned(), |from| {
-            let (there, stored) = (span(from.offset, u64::from(slice.count)), from.stored.get());
+        let (offsets, at) = (span(slice.offset, u64::from(slice.count)), slice.timestamp.get());
+        let location = format!("entry {} fragment {} slot {}", slice.index, slice.fragment, slice.slot);
+        let origin = slice.provenance.as_ref().map_or("published here".to_owned(), |from| {
+            let (origin_offsets, stored) = (span(from.offset, u64::from(slice.count)), from.stored.get());
             let death = |(nth, death): (usize, &Death)| {
-                let (by, why, attempts) = (&death.subscription, death.reason.code(), death.attempts);
+                let (by, reason, attempts) = (&death.subscription, death.reason.code(), death.attempts);
                 let times = if death.count > 1 { format!(" {} times", death.count) } else { String::new() };
-                let before = if nth > 0 { ", before" } else { "" };
-                format!("{before} by {by} {why} attempts {attempts}{times}")
+                let before = if nth > 0 { ", earlier" } else { "" };
+                format!("{before} by {by} {reason} attempts {attempts}{times}")
             };
             let death: String = from.deaths.iter().enumerate().map(death).collect();
-            format!("{} {there}{death} stored {stored}", from.topic)
+            format!("{} {origin_offsets}{death} stored {stored}", from.topic)
         });
-        format!("{here} at {at} ({place}): {origin}")
+        format!("{offsets} at {at} ({location}): {origin}")
     };
     slices.iter().map(line).collect()
 }
 
-/// What is in a subscription, and where more of it is.
+/// The output of `peek`: the messages of a subscription, and the position of the next page.
 pub(super) fn peek(shard: &Shard, name: &SubscriptionName, options: &[&str]) -> Vec<String> {
     let has = |state| options.contains(&state);
     let states =
         PeekStates { ready: has("ready"), leased: has("leased"), delayed: has("delayed"), dead: has("dead") };
     let none = PeekStates { ready: false, leased: false, delayed: false, dead: false };
     let states = if states == none { PeekStates::ALL } else { states };
-    let (from, limit) = (option(options, "from").unwrap_or(0), option(options, "limit").unwrap_or(u64::MAX));
+    let (from, limit) =
+        (number_option(options, "from").unwrap_or(0), number_option(options, "limit").unwrap_or(u64::MAX));
     match shard.peek(name, from, limit, states) {
-        Err(refusal) => vec![format!("refused {refusal}")],
+        Err(error) => vec![refused(&error)],
         Ok(found) => {
             let more = found.next.map(|next| format!("more from {next}"));
             found.runs.iter().map(peeked).chain(more).collect()
@@ -244,7 +252,7 @@ pub(super) fn peek(shard: &Shard, name: &SubscriptionName, options: &[&str]) -> 
     }
 }
 
-fn peeked(run: &Peeked) -> String {
+fn peeked(run: &PeekedRun) -> String {
     let (positions, offsets) = (span(run.position, run.count), span(run.offset, run.count));
     let state = match run.state {
         PeekedState::Ready => "ready".to_owned(),
@@ -253,66 +261,67 @@ fn peeked(run: &Peeked) -> String {
             format!("leased to {consumer} on node {node} until {}", until.get())
         }
         PeekedState::Delayed { until } => format!("delayed until {}", until.get()),
-        PeekedState::Dead { reason, died, until } => {
-            format!("dead since {}: {}, kept until {}", died.get(), reason.code(), until.get())
+        PeekedState::Dead { reason, dead_lettered_at, until } => {
+            format!("dead since {}: {}, kept until {}", dead_lettered_at.get(), reason.code(), until.get())
         }
     };
     format!("{positions} ({} {offsets}) attempts {}: {state}", run.topic_name, run.attempts)
 }
 
-/// What each subscription has to do with a message.
+/// The output of `trace`: the state or outcome of a message in each subscription.
 pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, subject: &str) -> Vec<String> {
     let shard = driver.state();
     let mut history = History::new(Millis::default());
-    history.note(&driver.ended);
+    history.record(&driver.finished);
     let topic = shard.topic(name).unwrap().id;
     let line = |route: &TraceRoute| {
-        let places = match route.unsettled.is_empty() {
-            true if route.is_ahead => "not reached".to_owned(),
-            true if route.ended.is_empty() => "settled, or never routed".to_owned(),
+        let unsettled = match route.unsettled.is_empty() {
+            true if route.awaits_backfill => "awaits backfill".to_owned(),
+            true if route.outcomes.is_empty() => "settled, or never routed".to_owned(),
             true => String::new(),
             false => join(route.unsettled.iter().map(peeked), " and "),
         };
-        let over = join(route.ended.iter().map(|e| ended(shard, e)), ", ");
-        let over = if places.is_empty() || over.is_empty() { over } else { format!("{over}, ") };
+        let outcomes = join(route.outcomes.iter().map(|e| outcome(shard, e)), ", ");
+        let outcomes =
+            if unsettled.is_empty() || outcomes.is_empty() { outcomes } else { format!("{outcomes}, ") };
         let ahead =
-            if route.is_ahead && !route.unsettled.is_empty() { ", and again when reached" } else { "" };
+            if route.awaits_backfill && !route.unsettled.is_empty() { ", and awaits backfill" } else { "" };
         let filters = join(&route.selectors, " ");
-        let part = if route.is_whole { "" } else { " (not looked at wholly)" };
-        format!("{} [{filters}]: {over}{places}{ahead}{part}", route.subscription)
+        let part = if route.is_complete { "" } else { " (incomplete)" };
+        format!("{} [{filters}]: {outcomes}{unsettled}{ahead}{part}", route.subscription)
     };
-    shard.trace(topic, offset, (subject, &[]), &history.of(topic, offset)).iter().map(line).collect()
+    shard.trace(topic, offset, (subject, &[]), &history.outcomes_of(topic, offset)).iter().map(line).collect()
 }
 
-fn ended(shard: &Shard, ended: &Ended) -> String {
-    let how = match ended.outcome {
+fn outcome(shard: &Shard, finished: &FinishedRun) -> String {
+    let how = match finished.outcome {
         Outcome::Acked => "acked".to_owned(),
         Outcome::Expired => "expired".to_owned(),
         Outcome::Purged => "purged".to_owned(),
         Outcome::Dropped { reason } => format!("dropped: {}", reason.code()),
         Outcome::DeadLettered { reason, topic, offset } => {
-            let topic = shard.topic_name(topic).map_or("gone".to_owned(), ToString::to_string);
+            let topic = shard.topic_name(topic).map_or("a deleted topic".to_owned(), ToString::to_string);
             format!("dead-lettered to {topic} {offset}: {}", reason.code())
         }
     };
-    let by = ended.consumer.map_or(String::new(), |consumer| format!(" of {consumer}"));
-    format!("{how} at {} attempts {}{by}", ended.at.get(), ended.attempts)
+    let by = finished.consumer.map_or(String::new(), |consumer| format!(" of {consumer}"));
+    format!("{how} at {} attempts {}{by}", finished.at.get(), finished.attempts)
 }
 
-/// The counters that are not 0.
-fn places(ledger: &Ledger) -> String {
+/// Formats `routed` and all other counters that are not 0.
+fn format_counters(all: &MessageCounters) -> String {
     let counters = [
-        ("routed", ledger.routed),
-        ("ready", ledger.ready),
-        ("leased", ledger.leased),
-        ("delayed", ledger.delayed),
-        ("dead", ledger.dead),
-        ("acked", ledger.acked),
-        ("expired", ledger.expired),
-        ("dead-lettered", ledger.dead_lettered),
-        ("dropped", ledger.dropped),
-        ("purged", ledger.purged),
-        ("redelivered", ledger.redelivered),
+        ("routed", all.routed),
+        ("ready", all.ready),
+        ("leased", all.leased),
+        ("delayed", all.delayed),
+        ("dead", all.dead),
+        ("acked", all.acked),
+        ("expired", all.expired),
+        ("dead-lettered", all.dead_lettered),
+        ("dropped", all.dropped),
+        ("purged", all.purged),
+        ("redelivered", all.redelivered),
     ];
     let counters = counters.iter().enumerate().filter(|(i, (_, n))| *i == 0 || *n > 0);
     join(counters.map(|(_, (name, n))| format!("{name} {n}")), " ")
@@ -335,7 +344,7 @@ fn system(system: &System, lines: &mut Vec<String>) {
         ));
     }
     for placement in system.groups() {
-        let (nodes, voters) = (join(placement.nodes, " "), join(placement.first_voters, " "));
-        lines.push(format!("group {}: nodes {nodes}, first voters {voters}", placement.group));
+        let (nodes, voters) = (join(placement.nodes, " "), join(placement.initial_voters, " "));
+        lines.push(format!("group {}: nodes {nodes}, initial voters {voters}", placement.group));
     }
 }

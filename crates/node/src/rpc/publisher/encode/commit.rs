@@ -1,21 +1,20 @@
-//! Encodes a commit: settlements and publishes that are done together or not at all.
+//! Encodes a commit: settlements and publishes that are applied atomically.
 
 use super::{Contents, Encoded, Encoder, request};
 use crate::rpc::consumer;
-use quorate_machine::{Commit, CommitSettle, Op, Publishes};
-use quorate_types::{Reason, Refusal, Rope};
+use quorate_machine::{Commit, CommitSettle, Invalid, Op, OpError, Publishes};
+use quorate_types::{Refusal, Rope};
 use quorate_wire::{self as wire, v1};
 
 impl Encoder<'_> {
-    /// Encodes a commit. A single invalid or denied part refuses all of it.
+    /// Encodes a commit. If any part is invalid or denied, the whole commit is refused.
     pub(super) fn commit(&self, commit: &v1::Commit) -> Result<Encoded, Refusal> {
         consumer::check_count(request::settlement_count(self.request))?;
         let settles = commit.settles.iter().map(settle).collect::<Result<Vec<_>, _>>()?;
         let (publishes, fragment, contents) = if request::has_publishes(self.request) {
             self.publishes()?
         } else if settles.is_empty() {
-            let text = "the commit is empty: settle or publish something with it";
-            return Err(Refusal::new(Reason::InvalidArgument, text));
+            return Err(OpError::from(Invalid::EmptyCommit).into());
         } else {
             (Publishes::default(), Rope::new(), Contents::default())
         };
@@ -33,7 +32,7 @@ impl Encoder<'_> {
 fn settle(settle: &v1::CommitSettle) -> Result<CommitSettle, Refusal> {
     Ok(CommitSettle {
         subscription: wire::subscription(&settle.subscription)?,
-        token: consumer::token(&settle.identity)?,
+        token: consumer::parse_consumer_token(&settle.identity)?,
         epoch: settle.epoch,
         settlements: consumer::settlements(&settle.settlements)?,
     })
@@ -49,6 +48,7 @@ mod tests {
     use bytes::Bytes;
     use prost::Message as _;
     use quorate_machine::{Settlement, Verdict};
+    use quorate_types::Reason;
     use quorate_types::ShardPlace;
 
     fn settle(subscription: &str, identity: usize, positions: &[u64]) -> v1::CommitSettle {
@@ -80,7 +80,7 @@ mod tests {
         let request = v1::PublishRequest {
             topic: String::from_utf8(first.topic.to_vec()).unwrap(),
             messages: first.messages,
-            more: topics.collect(),
+            extra_topics: topics.collect(),
             commit: Some(v1::Commit { settles, must_store: false }),
             ..Default::default()
         };

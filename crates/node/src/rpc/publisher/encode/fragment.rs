@@ -1,4 +1,4 @@
-//! Encodes messages as a part of an entry's block.
+//! Encodes messages as a fragment: one publish's share of the payload block of a log entry.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -15,15 +15,15 @@ pub(super) fn encode<'a>(
     lists: impl Iterator<Item = &'a [Bytes]> + Clone,
 ) -> Rope {
     let sizes = lists.clone().flatten().map(Bytes::len);
-    let large: usize = sizes.filter(|bytes| *bytes >= Parts::APART_BYTES_MIN).sum();
+    let large: usize = sizes.filter(|bytes| *bytes >= Parts::SHARED_BYTES_MIN).sum();
     let mut fragments = Parts::default();
     if large > 0 && 2 * large >= request.encoded_len() {
         lists.for_each(|messages| block::append_fragment_in_parts(&mut fragments, messages));
     } else {
         let bytes =
             |messages: &[Bytes]| block::fragment_bytes(messages.len(), messages.iter().map(Bytes::len).sum());
-        fragments.small().reserve(lists.clone().map(bytes).sum());
-        lists.for_each(|messages| block::append_fragment(fragments.small(), messages));
+        fragments.inline().reserve(lists.clone().map(bytes).sum());
+        lists.for_each(|messages| block::append_fragment(fragments.inline(), messages));
     }
     fragments.into()
 }

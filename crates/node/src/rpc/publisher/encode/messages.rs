@@ -1,8 +1,8 @@
-//! Checks messages against their format and the limits.
+//! Validates the format of a publish's messages and checks them against the limits.
 
 use super::Encoder;
 use super::request::{self, TopicPublish};
-use crate::data::message_options::options_to_publish;
+use crate::data::message_options::publish_options;
 use bytes::Bytes;
 use quorate_machine::{PublishView, RunView, Runs, block};
 use quorate_types::{Reason, Refusal};
@@ -29,8 +29,8 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Checks the publish to the topic with this index. `runs` must be empty. It receives what routing needs of the messages: one run for
-    /// consecutive messages with the same subject and options.
+    /// Validates the publish to the topic with this index. `runs` must be empty, and is filled with the routing data:
+    /// one run for each sequence of messages with the same subject and options.
     pub(super) fn check_publish<'a, 'request: 'a>(
         &self,
         index: usize,
@@ -42,8 +42,8 @@ impl Encoder<'_> {
             return Err(refusal.clone());
         }
         if messages.is_empty() {
-            let text = "the publish has no messages: give at least one";
-            return Err(Refusal::new(Reason::InvalidArgument, text));
+            let text = "the publish has no messages: send at least one";
+            return Err(Refusal::invalid(text));
         }
         let (mut message_bytes_max, mut bytes) = (0, 0);
         for (index, message) in messages.iter().enumerate() {
@@ -73,7 +73,7 @@ impl Encoder<'_> {
 
 fn add_to_runs<'a>(message: &'a Bytes, runs: &mut Vec<RunView<'a>>) -> Result<(), Refusal> {
     let view = wire::message_view(message)?;
-    let options = options_to_publish(&view)?;
+    let options = publish_options(&view)?;
     match runs.last_mut() {
         Some(run) if run.subject == view.subject && run.options == options => run.count += 1,
         _ => {

@@ -1,4 +1,4 @@
-//! Step 3: checks a request and encodes it as one operation with its fragment of the entry's block.
+//! Step 3 of a publish: validates the request and encodes it as one operation and a fragment, which holds the payloads.
 
 mod commit;
 mod fragment;
@@ -15,7 +15,7 @@ use quorate_wire::{self as wire, v1};
 #[derive(Debug)]
 pub(super) struct Encoded {
     pub(super) op: Op,
-    /// The messages.
+    /// The encoded messages.
     pub(super) fragment: Rope,
     pub(super) contents: Contents,
 }
@@ -34,8 +34,8 @@ pub(super) struct Contents {
 /// Encodes a request for a shard.
 ///
 /// # Errors
-/// The refusal of the whole request names what is wrong, the limit and what to do. If a request publishes to several topics, and is
-/// no commit, each topic is refused on its own: see [`Contents::refused`].
+/// A refusal of the whole request. If a request publishes to several topics and is not a commit, each topic is refused
+/// separately instead: see [`Contents::refused`].
 pub(super) fn encode(
     request: &v1::PublishRequest,
     limits: &GatewayLimits,
@@ -48,7 +48,7 @@ pub(super) fn encode(
     let encoder = Encoder { request, limits, shard, denied: &denied.topics };
     match &request.commit {
         Some(commit) => encoder.commit(commit),
-        None if request.more.is_empty() => encoder.publish(),
+        None if request.extra_topics.is_empty() => encoder.publish(),
         None => {
             let (publishes, fragment, contents) = encoder.publishes()?;
             Ok(Encoded { op: Op::PublishEach(publishes), fragment, contents })
@@ -82,13 +82,14 @@ impl Encoder<'_> {
 
     /// Encodes the publishes to all topics of the request. Their fragments are concatenated.
     ///
-    /// A refused publish is encoded without messages, so that the operation has as many results as the request has topics, also
-    /// when another node asks for them again. There may be a thousand topics with one message each, so nothing is allocated for a
-    /// single topic.
+    /// A refused publish is encoded without messages, so that the operation has one result per topic of the request,
+    /// even if a retry through another node reads them from the reply cache. A request may have a thousand topics with
+    /// one message each, so this does not allocate per topic.
     fn publishes(&self) -> Result<(Publishes, Rope, Contents), Refusal> {
         self.check_limits()?;
         let mut publishes = PublishesBuilder::default();
-        let (mut topic_bytes, mut refused) = (Vec::with_capacity(1 + self.request.more.len()), Vec::new());
+        let (mut topic_bytes, mut refused) =
+            (Vec::with_capacity(1 + self.request.extra_topics.len()), Vec::new());
         let mut runs = Vec::new();
         for (index, publish) in request::publishes(self.request).enumerate() {
             runs.clear();

@@ -1,3 +1,5 @@
+//! Tests of the validation and encoding of publish requests.
+
 use super::*;
 use crate::config::Config;
 use bytes::Bytes;
@@ -20,7 +22,7 @@ fn request(messages: Vec<Bytes>) -> v1::PublishRequest {
     v1::PublishRequest { topic: "orders".into(), messages, ..Default::default() }
 }
 
-fn whole(fragment: &Rope) -> Bytes {
+fn concat(fragment: &Rope) -> Bytes {
     fragment.parts().concat().into()
 }
 
@@ -37,7 +39,7 @@ fn messages_stay_encoded_and_consecutive_equal_subjects_share_a_run() {
     assert_eq!(runs, [("a", 2), ("b", 1), ("a", 1)]);
     assert_eq!(publish.fragment_bytes as usize, fragment.len());
     assert_eq!(publish.message_bytes_max as usize, messages[1].len());
-    assert_eq!(block::bodies(&whole(&fragment), 0, 0, 4).unwrap(), messages);
+    assert_eq!(block::bodies(&concat(&fragment), 0, 0, 4).unwrap(), messages);
 }
 
 #[test]
@@ -76,7 +78,7 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
     let (a, b) = (encoded("a", 3), encoded("b", 300));
     let large = encoded("a", 1 << 20);
     let request = v1::PublishRequest {
-        more: vec![
+        extra_topics: vec![
             more(b"no topic", vec![a.clone()]),
             more(b"stock", vec![a.clone(), b.clone()]),
             more(b"stock", vec![a.clone(), large]),
@@ -95,7 +97,7 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
     let invalid = Reason::InvalidArgument;
     assert_eq!(refused, [(1, invalid), (3, Reason::MessageTooLarge), (4, invalid), (5, invalid)]);
     assert!(contents.refused[1].1.message.contains("message 1"), "{}", contents.refused[1].1);
-    let mut rest = whole(&fragment);
+    let mut rest = concat(&fragment);
     for (publish, messages) in
         publishes.iter().zip([vec![&b, &a], vec![], vec![&a, &b], vec![], vec![], vec![], vec![&b]])
     {
@@ -110,7 +112,7 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
 #[test]
 fn limits_apply_to_all_topics_of_a_request_together() {
     let refused = |first, others: Vec<v1::TopicMessages>| {
-        encode_request(&v1::PublishRequest { more: others, ..request(first) }).unwrap_err().reason
+        encode_request(&v1::PublishRequest { extra_topics: others, ..request(first) }).unwrap_err().reason
     };
     let many = |count| vec![Bytes::new(); count];
     assert_eq!(refused(many(5_000), vec![more(b"stock", many(5_001))]), Reason::LimitReached);
@@ -128,15 +130,18 @@ fn large_messages_are_not_copied_if_they_make_up_most_of_a_request() {
     assert_eq!(stays(&request(vec![large.clone(), encoded("b", 9), large.clone()])), 2);
     let shared = request(vec![large.clone()]);
     assert_eq!(
-        stays(&v1::PublishRequest { more: vec![more(b"stock", vec![large.clone()])], ..shared.clone() }),
+        stays(&v1::PublishRequest {
+            extra_topics: vec![more(b"stock", vec![large.clone()])],
+            ..shared.clone()
+        }),
         2
     );
     // Otherwise they would keep other parts of the request in memory that no budget counts: small messages, and refused parts.
     assert_eq!(stays(&request([vec![large.clone()], vec![encoded("b", 99); 500]].concat())), 0);
     let refused = more(b"stock", vec![encoded("b", 1 << 20)]);
-    assert_eq!(stays(&v1::PublishRequest { more: vec![refused], ..shared.clone() }), 0);
+    assert_eq!(stays(&v1::PublishRequest { extra_topics: vec![refused], ..shared.clone() }), 0);
     let name = v1::TopicMessages { topic: vec![b'x'; 1 << 20].into(), ..Default::default() };
-    assert_eq!(stays(&v1::PublishRequest { more: vec![name], ..shared }), 0);
+    assert_eq!(stays(&v1::PublishRequest { extra_topics: vec![name], ..shared }), 0);
 }
 
 #[test]
@@ -144,8 +149,9 @@ fn fragment_has_the_same_bytes_whether_messages_are_copied_or_not() {
     let messages = vec![encoded("a", 5_000), encoded("b", 9), encoded("c", 20_000)];
     let one = encode_request(&request(messages.clone())).unwrap().fragment;
     assert!(one.parts().len() > 1);
-    assert_eq!(whole(&one), block::fragment(&messages));
-    let each = v1::PublishRequest { more: vec![more(b"stock", messages.clone())], ..request(messages) };
+    assert_eq!(concat(&one), block::fragment(&messages));
+    let each =
+        v1::PublishRequest { extra_topics: vec![more(b"stock", messages.clone())], ..request(messages) };
     let each = encode_request(&each).unwrap().fragment;
-    assert_eq!(whole(&each), whole(&one).repeat(2));
+    assert_eq!(concat(&each), concat(&one).repeat(2));
 }

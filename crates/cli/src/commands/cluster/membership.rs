@@ -1,0 +1,144 @@
+//! `quorate cluster join`, `remove`, `replace` and `rebalance`.
+//!
+//! The cluster moves replicas in the background. These functions start a change and poll until it is complete.
+
+use crate::failure::Failure;
+use quorate_client::{Client, v1};
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time between two checks of the cluster's status.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Polls `check` until it returns `Ok(Ok(_))` or the time limit expires. `Ok(Err(text))` describes what is still
+/// pending.
+async fn poll_until<T>(
+    within: Duration,
+    mut check: impl AsyncFnMut() -> Result<Result<T, String>, Failure>,
+) -> Result<T, Failure> {
+    let started = Instant::now();
+    loop {
+        match check().await? {
+            Ok(done) => return Ok(done),
+            Err(waited_for) if started.elapsed() + POLL_INTERVAL >= within => {
+                return Err(Failure::WaitTimedOut { after: within, waited_for });
+            }
+            Err(_) => sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// Waits until the node is a member of the cluster and is ready.
+pub(super) async fn wait_until_joined(client: &Client, id: u64, within: Duration) -> Result<(), Failure> {
+    poll_until(within, async || {
+        let status = client.status().await?;
+        let node = status.nodes.iter().find(|node| node.id == id);
+        let Some(node) = node else {
+            return Ok(Err(format!(
+                "node {id} has not joined; start it with `quorate serve --node {id} --join --peers …`"
+            )));
+        };
+        Ok(match node {
+            v1::Node { reachable: false, .. } => Err(format!("node {id} is unreachable")),
+            v1::Node { not_ready_reason, .. } if !not_ready_reason.is_empty() => {
+                Err(format!("node {id}: {not_ready_reason}"))
+            }
+            _ => Ok(()),
+        })
+    })
+    .await
+}
+
+/// Asks the cluster to remove a node, and waits until the node is no longer a member.
+pub(super) async fn remove(client: &Client, id: u64, within: Duration) -> Result<(), Failure> {
+    client.remove_node(id).await?;
+    poll_until(within, async || {
+        let status = client.status().await?;
+        if !status.nodes.iter().any(|node| node.id == id) {
+            return Ok(Ok(()));
+        }
+        // Group 0 holds the cluster's metadata and is not counted.
+        let on =
+            |group: &&v1::Group| group.replicas.iter().any(|replica| replica.node == id) && group.id != 0;
+        let left = status.groups.iter().filter(on).count();
+        Ok(Err(format!(
+            "node {id} still has replicas of {left} groups; they continue to move in the background"
+        )))
+    })
+    .await
+}
+
+/// Rebalances leaders and replicas. Repeats the request whenever no Raft group is moving, until the cluster plans
+/// no further move. Returns all moves.
+pub(super) async fn rebalance(client: &Client, within: Duration) -> Result<v1::RebalanceResponse, Failure> {
+    let before = client.status().await?.groups;
+    let mut all = client.rebalance().await?;
+    if all.moves.is_empty() && all.next.is_none() {
+        return Ok(all);
+    }
+    let after = poll_until(within, async || {
+        let groups = client.status().await?.groups;
+        let moving: Vec<u64> = groups.iter().filter(|group| group.moving).map(|group| group.id).collect();
+        if !moving.is_empty() {
+            return Ok(Err(format!("groups {moving:?} are still moving")));
+        }
+        let now = client.rebalance().await?;
+        all.leaders.extend(now.leaders);
+        Ok(if now.next.is_none() && now.moves.is_empty() {
+            Ok(client.status().await?.groups)
+        } else {
+            Err("the next group is about to move".to_owned())
+        })
+    })
+    .await?;
+    add_later_moves(&mut all.moves, &before, &after);
+    Ok(all)
+}
+
+/// Adds the moves that turned `before` into `after`. Polling would miss a move that starts and ends between two polls.
+fn add_later_moves(moves: &mut Vec<v1::ReplicaMove>, before: &[v1::Group], after: &[v1::Group]) {
+    for old in before {
+        let Some(new) = after.iter().find(|new| new.id == old.id) else { continue };
+        let (from, to) = (old.target_voters.clone(), new.target_voters.clone());
+        if from != to && !moves.iter().any(|known| known.group == old.id && known.to == to) {
+            moves.push(v1::ReplicaMove { group: old.id, from, to });
+        }
+    }
+}
+
+/// Formats the moves of a rebalance as text, one per line.
+pub(super) fn text(done: &v1::RebalanceResponse) -> String {
+    let leader = |m: &v1::LeaderMove| {
+        format!("moved the leadership of group {} from node {} to node {}", m.group, m.from, m.to)
+    };
+    let group =
+        |m: &v1::ReplicaMove| format!("moved group {} from nodes {:?} to {:?}", m.group, m.from, m.to);
+    let lines: Vec<String> = done.leaders.iter().map(leader).chain(done.moves.iter().map(group)).collect();
+    if lines.is_empty() { "the cluster is already balanced".to_owned() } else { lines.join("\n") }
+}
+
+/// Formats the moves of a rebalance as JSON.
+pub(super) fn document(done: &v1::RebalanceResponse) -> Value {
+    let leader = |m: &v1::LeaderMove| json!({ "group": m.group, "from": m.from, "to": m.to });
+    let group = |m: &v1::ReplicaMove| json!({ "group": m.group, "from": m.from, "to": m.to });
+    json!({
+        "leaders": done.leaders.iter().map(leader).collect::<Vec<_>>(),
+        "moves": done.moves.iter().map(group).collect::<Vec<_>>(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_move_is_reported_once() {
+        let group = |id, node| v1::Group { id, target_voters: vec![1, 2, node], ..v1::Group::default() };
+        let moved = |group| v1::ReplicaMove { group, from: vec![1, 2, 3], to: vec![1, 2, 4] };
+        let mut moves = vec![moved(1), moved(2)];
+        let before = [group(1, 4), group(2, 3), group(3, 3), group(4, 3)];
+        add_later_moves(&mut moves, &before, &[group(1, 4), group(2, 4), group(3, 4), group(4, 3)]);
+        assert_eq!(moves, [moved(1), moved(2), moved(3)]);
+    }
+}

@@ -1,0 +1,157 @@
+//! `quorate cluster`: shows the status of a cluster, and adds, removes, drains and rebalances its nodes.
+
+mod drain;
+mod membership;
+mod recover;
+mod status;
+
+use crate::args::ClientArgs;
+use crate::clients::connect;
+use crate::failure::Failure;
+use crate::output::Output;
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+`status` lists each problem with advice on how to fix it. It exits with 1 if part of the cluster does not work, and
+with 3 if the cluster works but has warnings, such as reduced redundancy.
+
+Examples:
+  quorate cluster status
+  quorate cluster status --nodes 127.0.0.1:7412 --output json
+  quorate cluster join 4                     wait for a node started with `quorate serve --join`
+  quorate cluster replace 3 4                replace the lost node 3 with the new node 4
+  quorate cluster drain --local              prepare this machine's node to be stopped";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ClusterArgs {
+    #[command(subcommand)]
+    command: ClusterCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClusterCommand {
+    /// Show nodes, leaders, replication lag and any problems.
+    Status {
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Wait until a node started with `serve --join` is serving.
+    Join {
+        /// Id of the new node.
+        node: u64,
+        #[command(flatten)]
+        wait_args: WaitArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Move a node's replicas to other nodes, then remove it.
+    ///
+    /// Refused if too few nodes would remain.
+    Remove {
+        /// Id of the node to remove.
+        node: u64,
+        #[command(flatten)]
+        wait_args: WaitArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Remove a lost node after its replacement has joined.
+    Replace {
+        /// Id of the lost node.
+        lost: u64,
+        /// Id of the new node, started with `quorate serve --join`.
+        new: u64,
+        #[command(flatten)]
+        wait_args: WaitArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Rebuild a cluster from one node after most disks were lost.
+    Recover(recover::RecoverArgs),
+    /// Move the leadership of a group to another node.
+    TransferLeader {
+        /// Group number, as shown by `cluster status`.
+        group: u64,
+        /// The new leader [default: the most up-to-date node].
+        #[arg(long, value_name = "ID")]
+        to: Option<u64>,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Spread leaders and replicas evenly over the nodes.
+    Rebalance {
+        #[command(flatten)]
+        wait_args: WaitArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Prepare a node to be stopped.
+    ///
+    /// Moves leadership and clients to other nodes. Waits up to --timeout until the other nodes have a majority without
+    /// this node, and fails if they do not. Fails immediately on a certificate error.
+    Drain(drain::DrainArgs),
+    /// Let a drained node serve again; a restart does the same.
+    Undrain {
+        #[command(flatten)]
+        target: drain::Target,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+}
+
+/// How long to wait for an operation that continues in the background.
+#[derive(Args, Clone, Copy, Debug)]
+struct WaitArgs {
+    /// How long to wait for completion.
+    ///
+    /// The operation continues in the background if the command times out.
+    #[arg(long = "wait", value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
+    wait: Duration,
+}
+
+pub(crate) async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
+    match args.command {
+        ClusterCommand::Status { client } => {
+            let status = connect(&client).await?.status().await?;
+            if output.is_json() {
+                output.document(&status::document(&status))?;
+            } else {
+                output.text(status::text(&status))?;
+            }
+            status::check_problems(&status)
+        }
+        ClusterCommand::Join { node, wait_args, mut client } => {
+            // The cluster itself may still be starting.
+            client.timeout = client.timeout.max(wait_args.wait);
+            membership::wait_until_joined(&connect(&client).await?, node, wait_args.wait).await?;
+            output
+                .result(format!("node {node} has joined the cluster and is ready"), &json!({ "node": node }))
+        }
+        ClusterCommand::Remove { node, wait_args, client } => {
+            membership::remove(&connect(&client).await?, node, wait_args.wait).await?;
+            output.result(format!("removed node {node}; you can stop it now"), &json!({ "node": node }))
+        }
+        ClusterCommand::Replace { lost, new, wait_args, client } => {
+            let cluster = connect(&client).await?;
+            membership::wait_until_joined(&cluster, new, wait_args.wait).await?;
+            membership::remove(&cluster, lost, wait_args.wait).await?;
+            let document = json!({ "removed": lost, "node": new });
+            output.result(format!("replaced node {lost} with node {new}"), &document)
+        }
+        ClusterCommand::Recover(args) => recover::run(args, output).await,
+        ClusterCommand::TransferLeader { group, to, client } => {
+            let node = connect(&client).await?.transfer_leader(group, to).await?;
+            output
+                .result(format!("node {node} leads group {group}"), &json!({ "group": group, "node": node }))
+        }
+        ClusterCommand::Rebalance { wait_args, client } => {
+            let done = membership::rebalance(&connect(&client).await?, wait_args.wait).await?;
+            output.result(membership::text(&done), &membership::document(&done))
+        }
+        ClusterCommand::Drain(args) => drain::drain(args, output).await,
+        ClusterCommand::Undrain { target, client } => drain::undrain(&target, client, output).await,
+    }
+}

@@ -1,0 +1,247 @@
+//! `quorate dev`: runs a local cluster as child processes, and restarts nodes that exit.
+
+mod auth;
+
+use crate::failure::{Failure, describe_process_error};
+use crate::output::Output;
+use crate::signals::Signals;
+use crate::temp_cluster::current_binary;
+use auth::AuthFiles;
+use clap::Args;
+use quorate_processes::{ClusterSpec, LocalCluster, Ports, ProcessError};
+use serde_json::json;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A cluster forms in a second or two, but a busy machine needs longer.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A node needs up to 10 s for a graceful shutdown.
+const STOP_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// How often to check whether a node has exited.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A node that exits sooner than this after a restart is not restarted again, because it would fail the same way.
+const UPTIME_TO_RESTART_MIN: Duration = Duration::from_secs(5);
+
+const EXAMPLES: &str = "\
+Each node is a process with its own data directory. Ctrl-C stops the nodes, and the next `quorate dev` in the
+same directory continues with their data. A node that you kill is restarted.
+
+Examples:
+  quorate dev
+  quorate dev --dir /tmp/try --base-port 9411
+  quorate dev --nodes 1
+  quorate dev --auth";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct DevArgs {
+    /// Number of nodes.
+    #[arg(long, value_name = "1|3", default_value = "3", value_parser = ["1", "3"])]
+    nodes: String,
+    /// Directory for the data and logs of the nodes.
+    #[arg(long, value_name = "PATH", default_value = "quorate-dev")]
+    dir: PathBuf,
+    /// Client port of the first node.
+    ///
+    /// The other nodes use the following ports. Peer ports are 10 higher, and HTTP ports 20 higher.
+    #[arg(long, value_name = "PORT", default_value_t = 7411)]
+    base_port: u16,
+    /// Require clients to log in, and create the user `admin`.
+    ///
+    /// The password is written to the file admin-password in --dir. The nodes use mutual TLS between each other, with
+    /// temporary certificates.
+    #[arg(long)]
+    auth: bool,
+}
+
+pub(crate) async fn run(args: DevArgs, output: Output) -> Result<(), Failure> {
+    let count: u16 = if args.nodes == "1" { 1 } else { 3 };
+    let signals = Signals::catch()?;
+    check_directory(&args.dir, count)?;
+    let ports = Ports::from_base(args.base_port, count)?;
+    check_ports(&ports)?;
+    let auth = args.auth.then(|| AuthFiles::create(&args.dir)).transpose()?;
+    let mut arguments = vec!["--auto-create-topics=true".to_owned()];
+    arguments.extend(auth.iter().flat_map(AuthFiles::node_arguments));
+    let spec = ClusterSpec { binary: current_binary()?, directory: args.dir.clone(), ports, arguments };
+    let mut processes = LocalCluster::new(&spec);
+    let node = if count == 1 { "node" } else { "nodes" };
+    output.note(format!("starting {count} {node} in {}", args.dir.display()));
+    processes.start_all()?;
+    let ended = tokio::select! {
+        biased;
+        signal = signals.wait() => Ok(signal),
+        ended = supervise(&mut processes, &args, auth.as_ref(), output) => ended.map(|()| "an error"),
+    };
+    signals.exit_on_next();
+    let stopped = stop(&mut processes, output).await;
+    ended.and(stopped)
+}
+
+/// Fails if a port is taken. Otherwise the nodes of another cluster would answer the readiness probes in place of ours.
+fn check_ports(ports: &[Ports]) -> Result<(), Failure> {
+    let is_taken = |port: &u16| {
+        TcpListener::bind((Ipv4Addr::LOCALHOST, *port))
+            .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+    };
+    let mut taken: Vec<u16> =
+        ports.iter().flat_map(|ports| [ports.client, ports.peer, ports.http]).filter(is_taken).collect();
+    taken.sort_unstable();
+    let taken: Vec<String> = taken.iter().map(u16::to_string).collect();
+    let subject = match taken.as_slice() {
+        [] => return Ok(()),
+        [port] => format!("port {port} is"),
+        ports => format!("ports {} are", ports.join(", ")),
+    };
+    let advice = "Stop it, or start a second cluster with another --base-port and --dir";
+    let message = format!("{subject} already in use. Is another `quorate dev` running? {advice}");
+    Err(Failure::CannotStart { code: "ADDRESS_IN_USE", message })
+}
+
+/// Fails if the directory holds a cluster of another size, whose nodes would not know each other.
+fn check_directory(dir: &Path, count: u16) -> Result<(), Failure> {
+    let found = (1..=9).filter(|id| dir.join(format!("node-{id}")).is_dir()).count();
+    if found == 0 || found == usize::from(count) {
+        return Ok(());
+    }
+    Err(Failure::CannotStart {
+        code: "WRONG_CLUSTER",
+        message: format!(
+            "{} contains a {found}-node cluster: use --nodes {found}, choose another --dir, or delete the directory",
+            dir.display()
+        ),
+    })
+}
+
+async fn supervise(
+    processes: &mut LocalCluster,
+    args: &DevArgs,
+    auth: Option<&AuthFiles>,
+    output: Output,
+) -> Result<(), Failure> {
+    let report_ready = |spec: &quorate_processes::NodeSpec, took: Duration| {
+        output.note(format!(
+            "  node {} ready after {:.1} s: clients 127.0.0.1:{}, metrics http://127.0.0.1:{}/metrics, log {}",
+            spec.id,
+            took.as_secs_f64(),
+            spec.ports.client,
+            spec.ports.http,
+            spec.log.display()
+        ));
+    };
+    processes.wait_ready(READY_TIMEOUT, report_ready).await?;
+    if let Some(auth) = auth
+        && !auth.wait_for_admin(&processes.addresses()).await?
+    {
+        output
+            .note("warning: the new password of admin does not work; the cluster may already have had users");
+    }
+    processes.check()?;
+    print_welcome(processes, args, auth, output)?;
+    let mut restarted = vec![None; processes.nodes().len()];
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        if let Err(ended) = processes.check() {
+            restart(processes, &ended, &mut restarted, output)?;
+            if processes.nodes().iter().all(|node| node.pid().is_none()) {
+                return Err(ended.into());
+            }
+        }
+    }
+}
+
+/// Restarts a node that has exited, as a supervisor would. `restarted` holds the time of each node's last restart.
+fn restart(
+    processes: &mut LocalCluster,
+    ended: &ProcessError,
+    restarted: &mut [Option<Instant>],
+    output: Output,
+) -> Result<(), Failure> {
+    let ProcessError::Exited { name, exit, .. } = ended else { return Ok(()) };
+    let index = processes.nodes().iter().position(|n| n.command().name == *name);
+    let Some((index, last_restart)) = index.and_then(|i| Some((i, restarted.get_mut(i)?))) else {
+        return Ok(());
+    };
+    if last_restart.is_some_and(|time| time.elapsed() < UPTIME_TO_RESTART_MIN) {
+        output.note(format!("{name} failed again and stays down\n{}", describe_process_error(ended)));
+        return Ok(());
+    }
+    *last_restart = Some(Instant::now());
+    processes.start(index)?;
+    let pid = processes.nodes().get(index).and_then(|n| n.pid()).unwrap_or_default();
+    output.note(format!("{name} exited ({exit}); restarted as process {pid}"));
+    Ok(())
+}
+
+fn print_welcome(
+    processes: &LocalCluster,
+    args: &DevArgs,
+    auth: Option<&AuthFiles>,
+    output: Output,
+) -> Result<(), Failure> {
+    let addresses = processes.addresses();
+    let password_file = auth.map(|auth| auth.password_file.display().to_string());
+    if output.is_json() {
+        let pids: Vec<_> = processes.nodes().iter().map(|n| n.pid()).collect();
+        return output.document(
+            &json!({ "ready": true, "nodes": addresses, "pids": pids, "password_file": password_file }),
+        );
+    }
+    let mut exports = String::new();
+    // By default, commands connect to the default ports of `dev`.
+    if args.base_port != 7411 {
+        exports += &format!("  export QUORATE_NODES={}\n", addresses.join(","));
+    }
+    if let Some(file) = password_file {
+        let quoted = file.replace('\'', r"'\''");
+        exports += &format!("  export QUORATE_USER=admin QUORATE_PASSWORD_FILE='{quoted}'\n");
+    }
+    let pids: Vec<String> =
+        processes.nodes().iter().filter_map(|n| n.pid()).map(|pid| pid.to_string()).collect();
+    output.text(format!(
+        "\nThe cluster is ready (processes {}). Try, in another terminal:\n\n{exports}  \
+         quorate subscription create packing orders '*.paid'\n  \
+         quorate publish orders 'a book' --subject 7.paid\n  \
+         quorate consume packing --count 1\n  \
+         quorate cluster status\n\nCtrl-C stops it.",
+        pids.join(", ")
+    ))
+}
+
+async fn stop(processes: &mut LocalCluster, output: Output) -> Result<(), Failure> {
+    output.note("\nstopping");
+    for report in processes.stop_all(STOP_TIMEOUT).await? {
+        match report.exit {
+            Some(exit) if exit.is_clean() => output.note(format!("  node {} stopped", report.node)),
+            Some(exit) => output.note(format!("  node {} exited ({exit})", report.node)),
+            None => output.note(format!(
+                "  node {} did not stop within {} s and was killed",
+                report.node,
+                STOP_TIMEOUT.as_secs()
+            )),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directory_with_another_cluster_size_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(check_directory(dir.path(), 3).is_ok());
+        for id in 1..=3 {
+            std::fs::create_dir(dir.path().join(format!("node-{id}"))).unwrap();
+        }
+        assert!(check_directory(dir.path(), 3).is_ok());
+        assert_eq!(check_directory(dir.path(), 1).unwrap_err().code(), "WRONG_CLUSTER");
+    }
+}

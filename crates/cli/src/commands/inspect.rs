@@ -1,0 +1,354 @@
+//! `quorate subscription peek` and `quorate topic trace`: show the state of messages without changing it.
+
+use super::time;
+use crate::args::ClientArgs;
+use crate::clients::{clients_by_shard, connect};
+use crate::failure::Failure;
+use crate::message_text::{message_document, message_line};
+use crate::output::Output;
+use crate::peeker::Peeker;
+use clap::{Args, ValueEnum};
+use quorate_client::{MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1};
+use serde_json::{Value, json};
+
+#[derive(Args, Debug)]
+pub(crate) struct PeekArgs {
+    /// Subscription to inspect.
+    subscription: String,
+    /// Start at this position; each shard counts its own positions.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    position: u64,
+    /// Show at most N messages per shard.
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    limit: u64,
+    /// Only messages in this state; may be repeated.
+    #[arg(long, value_enum)]
+    state: Vec<State>,
+    /// Include everything that was confirmed before this command started.
+    #[arg(long)]
+    linearizable: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct TraceArgs {
+    /// Topic of the message.
+    topic: String,
+    /// Offset of the message, as printed by `publish`.
+    ///
+    /// Requires --shard if the topic is spread over several shards.
+    offset: u64,
+    /// Include everything that was confirmed before this command started.
+    #[arg(long)]
+    linearizable: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// The state of an unsettled message.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum State {
+    /// Waiting for a consumer.
+    Ready,
+    /// Held by a consumer.
+    Leased,
+    /// Waiting for its delivery time.
+    Delayed,
+    /// A dead letter; cannot be combined with other states.
+    Dead,
+}
+
+impl State {
+    fn to_proto(self) -> v1::PeekState {
+        match self {
+            Self::Ready => v1::PeekState::Ready,
+            Self::Leased => v1::PeekState::Leased,
+            Self::Delayed => v1::PeekState::Delayed,
+            Self::Dead => v1::PeekState::Dead,
+        }
+    }
+}
+
+pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> {
+    let states = args.state.iter().map(|state| state.to_proto()).collect();
+    let options = PeekOptions { position: args.position, limit: 0, states, linearizable: args.linearizable };
+    for (shard, client) in clients_by_shard(&connect(&args.client).await?).await? {
+        let on = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
+        let mut peeker = Peeker::new(client, &args.subscription, options.clone(), args.limit);
+        for _ in 0..args.limit {
+            let Some(peeked) = peeker.next().await? else { break };
+            if output.is_json() {
+                output.document(&peeked_document(&peeked))?;
+            } else {
+                let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
+                let state = state_text(peeked.attempts, &peeked.state);
+                output.line(format!("{on}{}  {line}  ({state})", peeked.position))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn peeked_document(peeked: &PeekedMessage) -> Value {
+    let stored = &peeked.stored;
+    let mut document =
+        message_document(&peeked.topic, stored.offset, stored.timestamp.get(), &stored.message);
+    document.insert("shard".to_owned(), stored.shard.into());
+    document.insert("status".to_owned(), status_document(peeked.position, peeked.attempts, &peeked.state));
+    Value::Object(document)
+}
+
+pub(super) async fn trace(args: TraceArgs, output: Output) -> Result<(), Failure> {
+    let traced = connect(&args.client).await?.trace(&args.topic, args.offset, args.linearizable).await?;
+    if output.is_json() {
+        return output.document(&trace_document(&args.topic, args.offset, &traced));
+    }
+    trace_lines(&args.topic, args.offset, &traced).iter().try_for_each(|line| output.line(line))
+}
+
+fn trace_lines(topic: &str, offset: u64, traced: &MessageTrace) -> Vec<String> {
+    let mut lines = match &traced.message {
+        Some(stored) => vec![
+            message_line(topic, offset, &stored.message),
+            format!("stored         {}", time::format_millis(stored.timestamp.get())),
+            format!("entry          {} of group {}", traced.index, traced.group),
+        ],
+        None => vec![format!("{topic}@{offset}  is no longer retained")],
+    };
+    lines.push(match traced.history_since.get() {
+        0 => "history        complete".to_owned(),
+        since => format!("history        only since {}", time::format_millis(since)),
+    });
+    lines.extend(
+        traced.routes.iter().map(|route| format!("{:<14} {}", route.subscription, route_text(route))),
+    );
+    lines
+}
+
+fn route_text(route: &TraceRoute) -> String {
+    let current = match route.outcome {
+        v1::TraceOutcome::Unsettled => {
+            let status = |(position, attempts, state): &(u64, u32, PeekedState)| {
+                let what =
+                    if matches!(state, PeekedState::Dead { .. }) { "dead letter" } else { "at position" };
+                format!("{what} {position}, {}", state_text(*attempts, state))
+            };
+            route.statuses.iter().map(status).collect::<Vec<_>>().join("; ")
+        }
+        v1::TraceOutcome::NotReached => "not reached yet".to_owned(),
+        v1::TraceOutcome::Finished => String::new(),
+        v1::TraceOutcome::NoRecord => "settled before the history begins, or never routed".to_owned(),
+        v1::TraceOutcome::Unknown | v1::TraceOutcome::Unspecified => "unknown".to_owned(),
+    };
+    let finished = route.history.iter().map(ended_text);
+    let events =
+        finished.chain(Some(current).filter(|current| !current.is_empty())).collect::<Vec<_>>().join("; ");
+    let again =
+        if route.backfill_pending && !route.statuses.is_empty() { "; will be routed again" } else { "" };
+    let filters = if route.filters.is_empty() {
+        String::new()
+    } else {
+        format!(" (selected by {})", route.filters.join(" "))
+    };
+    format!("{events}{again}{filters}")
+}
+
+fn ended_text(ended: &v1::FinishRecord) -> String {
+    let how = match ended.outcome() {
+        v1::FinishOutcome::DeadLettered if ended.dead_letter_topic.is_empty() => {
+            format!("dead-lettered ({})", ended.reason)
+        }
+        v1::FinishOutcome::DeadLettered => {
+            format!(
+                "dead-lettered ({}) to {}@{}",
+                ended.reason, ended.dead_letter_topic, ended.dead_letter_offset
+            )
+        }
+        v1::FinishOutcome::Dropped => format!("dropped ({})", ended.reason),
+        how => ended_name(how).to_owned(),
+    };
+    let by =
+        if ended.consumer.is_empty() { String::new() } else { format!(" by consumer {}", ended.consumer) };
+    let attempt = if ended.attempts > 0 { format!(" in attempt {}", ended.attempts) } else { String::new() };
+    format!("{how} at {}{attempt}{by}", time::format_millis(ended.at_ms))
+}
+
+fn ended_name(how: v1::FinishOutcome) -> &'static str {
+    match how {
+        v1::FinishOutcome::Acked => "acked",
+        v1::FinishOutcome::Expired => "expired",
+        v1::FinishOutcome::DeadLettered => "dead_lettered",
+        v1::FinishOutcome::Dropped => "dropped",
+        v1::FinishOutcome::Purged => "purged",
+        v1::FinishOutcome::Unspecified => "ended",
+    }
+}
+
+fn ended_document(ended: &v1::FinishRecord) -> Value {
+    let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
+    let to = text(&ended.dead_letter_topic);
+    json!({
+        "how": ended_name(ended.outcome()),
+        "reason": text(&ended.reason),
+        "dead_letter_offset": to.as_ref().map(|_| ended.dead_letter_offset),
+        "dead_letter_topic": to,
+        "attempts": ended.attempts,
+        "consumer": text(&ended.consumer),
+        "at_ms": ended.at_ms,
+    })
+}
+
+fn trace_document(topic: &str, offset: u64, traced: &MessageTrace) -> Value {
+    let message = traced.message.as_ref().map(|stored| {
+        Value::Object(message_document(topic, stored.offset, stored.timestamp.get(), &stored.message))
+    });
+    let routes = traced.routes.iter().map(|route| {
+        let statuses = route
+            .statuses
+            .iter()
+            .map(|(position, attempts, state)| status_document(*position, *attempts, state));
+        json!({
+            "subscription": route.subscription,
+            "filters": route.filters,
+            "outcome": outcome_name(route.outcome),
+            "statuses": statuses.collect::<Vec<_>>(),
+            "ahead": route.backfill_pending,
+            "ended": route.history.iter().map(ended_document).collect::<Vec<_>>(),
+        })
+    });
+    json!({
+        "topic": topic,
+        "offset": offset,
+        "message": message,
+        "group": traced.group,
+        "index": Some(traced.index).filter(|_| traced.message.is_some()),
+        "remembers_since_ms": traced.history_since.get(),
+        "routes": routes.collect::<Vec<_>>(),
+    })
+}
+
+fn outcome_name(outcome: v1::TraceOutcome) -> &'static str {
+    match outcome {
+        v1::TraceOutcome::Unsettled => "unsettled",
+        v1::TraceOutcome::NotReached => "not_reached",
+        v1::TraceOutcome::Finished => "ended",
+        v1::TraceOutcome::NoRecord => "gone",
+        v1::TraceOutcome::Unknown | v1::TraceOutcome::Unspecified => "unknown",
+    }
+}
+
+fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
+    let mut document = json!({ "position": position, "attempts": attempts });
+    let (name, until) = match state {
+        PeekedState::Ready => ("ready", None),
+        PeekedState::Delayed { until } => ("delayed", Some(until.get())),
+        PeekedState::Leased { consumer, node, until } => {
+            document["consumer"] = consumer.as_str().into();
+            document["node"] = node.map(|node| node.get()).into();
+            ("leased", Some(until.get()))
+        }
+        PeekedState::Dead { reason, dead_lettered_at, until } => {
+            document["reason"] = reason.as_str().into();
+            document["died_ms"] = dead_lettered_at.get().into();
+            ("dead", Some(until.get()))
+        }
+        PeekedState::Unknown => ("unknown", None),
+    };
+    document["state"] = name.into();
+    document["until_ms"] = until.into();
+    document
+}
+
+fn state_text(attempts: u32, state: &PeekedState) -> String {
+    let what = match state {
+        PeekedState::Ready => "ready".to_owned(),
+        PeekedState::Delayed { until } => format!("delayed until {}", time::format_millis(until.get())),
+        PeekedState::Leased { consumer, node, until } => {
+            let node = node.map(|node| format!(" on node {node}")).unwrap_or_default();
+            format!("leased to {consumer}{node} until {}", time::format_millis(until.get()))
+        }
+        PeekedState::Dead { reason, dead_lettered_at, until } => {
+            format!(
+                "{reason} at {}, retained until {}",
+                time::format_millis(dead_lettered_at.get()),
+                time::format_millis(until.get())
+            )
+        }
+        PeekedState::Unknown => "in a state unknown to this version of quorate".to_owned(),
+    };
+    format!("{what}, attempts {attempts}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_client::{Message, StoredMessage};
+    use quorate_types::{Millis, NodeId};
+
+    #[test]
+    fn trace_shows_the_state_in_each_subscription() {
+        let leased = PeekedState::Leased {
+            consumer: "4.9".to_owned(),
+            node: Some(NodeId::new(2)),
+            until: Millis::new(1_500),
+        };
+        let route = |subscription: &str, outcome, statuses| TraceRoute {
+            subscription: subscription.to_owned(),
+            filters: vec!["#".to_owned()],
+            outcome,
+            statuses,
+            backfill_pending: false,
+            history: Vec::new(),
+        };
+        let acked = v1::FinishRecord {
+            outcome: v1::FinishOutcome::Acked.into(),
+            attempts: 2,
+            consumer: "4.9".to_owned(),
+            at_ms: 1_200,
+            ..v1::FinishRecord::default()
+        };
+        let dropped = v1::FinishRecord {
+            outcome: v1::FinishOutcome::Dropped.into(),
+            reason: "backlog_full".to_owned(),
+            at_ms: 1_400,
+            ..v1::FinishRecord::default()
+        };
+        let message = Message::new("a book").subject("7.paid");
+        let stored = StoredMessage { offset: 3, shard: 0, timestamp: Millis::new(1_000), message };
+        let traced = MessageTrace {
+            message: Some(stored),
+            group: 1,
+            index: 8,
+            history_since: Millis::new(500),
+            routes: vec![
+                route("packing", v1::TraceOutcome::Unsettled, vec![(5, 2, leased)]),
+                route("audit", v1::TraceOutcome::NoRecord, Vec::new()),
+                TraceRoute {
+                    history: vec![acked, dropped],
+                    ..route("billing", v1::TraceOutcome::Finished, Vec::new())
+                },
+            ],
+        };
+        assert_eq!(
+            trace_lines("orders", 3, &traced).join("\n"),
+            "orders@3  7.paid  a book\n\
+             stored         1970-01-01T00:00:01.000Z\n\
+             entry          8 of group 1\n\
+             history        only since 1970-01-01T00:00:00.500Z\n\
+             packing        at position 5, leased to 4.9 on node 2 until 1970-01-01T00:00:01.500Z, attempts 2 (selected by #)\n\
+             audit          settled before the history begins, or never routed (selected by #)\n\
+             billing        acked at 1970-01-01T00:00:01.200Z in attempt 2 by consumer 4.9; \
+             dropped (backlog_full) at 1970-01-01T00:00:01.400Z (selected by #)"
+        );
+        let document = trace_document("orders", 3, &traced);
+        assert_eq!(document["message"]["payload"], "a book");
+        assert_eq!(document["routes"][0]["statuses"][0]["state"], "leased");
+        assert_eq!(document["routes"][0]["statuses"][0]["until_ms"], 1_500);
+        assert_eq!(document["routes"][1]["outcome"], "gone");
+        let ended = &document["routes"][2]["ended"];
+        assert_eq!((&ended[0]["how"], &ended[1]["reason"]), (&json!("acked"), &json!("backlog_full")));
+        let gone = MessageTrace { message: None, index: 0, ..traced };
+        assert_eq!(trace_document("orders", 3, &gone)["index"], Value::Null);
+    }
+}

@@ -1,0 +1,266 @@
+//! `quorate move`: moves messages from a subscription to a topic, exactly once.
+//!
+//! Each message is published and acked in one commit. A message that the topic refuses stays leased until the command
+//! ends, so that the command does not receive it again and again.
+
+use crate::args::ClientArgs;
+use crate::clients::connect;
+use crate::failure::Failure;
+use crate::output::{Output, counted};
+use crate::signals::Signals;
+use bytes::Bytes;
+use clap::Args;
+use futures::stream::{FuturesUnordered, StreamExt};
+use quorate_client::{
+    Commit, Consumer, ConsumerOptions, Delivery, Message, PublishError, Publisher, PublisherOptions, Reason,
+    Refusal,
+};
+use quorate_types::Limits;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+const EXAMPLES: &str = "\
+Each message is published to the topic and acked in one step, so it is moved exactly once, even if this command or
+a node crashes. The message keeps its subject, key, headers, id and payload. Several commands can share the work.
+
+A message stays in the subscription if the topic would not store it. This happens if it matches no binding and the
+topic has no retention, or if the topic has already seen its message id.
+
+The command runs until you press Ctrl-C, until the limit of --count or --idle is reached, or until 10,000 messages
+of one shard were refused.
+
+To retry failed messages, use `quorate redrive`, which delivers them only to their original subscription.
+
+Examples:
+  quorate move packing archive                       move messages until Ctrl-C
+  quorate move failed orders --idle 2s               republish dead letters to all subscriptions of orders";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct MoveArgs {
+    /// Subscription to take messages from.
+    subscription: String,
+    /// Topic to publish the messages to.
+    topic: String,
+    /// Stop after this many messages.
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Stop when no message arrives for this long.
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    idle: Option<Duration>,
+    /// Maximum number of messages in progress.
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    credit: u32,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl MoveArgs {
+    /// Returns the maximum number of messages in progress.
+    fn in_flight_max(&self) -> u32 {
+        let wanted = self.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
+        self.credit.min(wanted)
+    }
+}
+
+/// The outcomes of the messages that were received.
+#[derive(Debug, Default, Serialize)]
+struct MoveStats {
+    /// Number of messages that were published and acked.
+    moved: u64,
+    /// Number of messages whose lease ended before the commit, so that they were redelivered.
+    stale: u64,
+    /// Number of messages with an unknown outcome. They were nacked; a nack has no effect on a moved message.
+    unknown: u64,
+    /// Number of messages that the topic refused. They stay in the subscription.
+    refused: u64,
+    /// Deliveries of the refused messages by shard and position. They are held until the end, so that they are not delivered again.
+    #[serde(skip)]
+    held: BTreeMap<u32, BTreeMap<u64, Delivery>>,
+    /// The most recent refusal.
+    #[serde(skip)]
+    refusal: Option<Refusal>,
+}
+
+impl MoveStats {
+    /// Holds a refused message. It may be held already, because a lost connection delivers all held messages again.
+    fn hold(&mut self, mut delivery: Delivery, refusal: Refusal) {
+        let held = self.held.entry(delivery.shard()).or_default();
+        // The payload is not needed to release the message.
+        delivery.message = Message::new(Bytes::new());
+        self.refused += u64::from(held.insert(delivery.position, delivery).is_none());
+        self.refusal = Some(refusal);
+    }
+
+    /// Returns the number of refused messages that are held on a shard.
+    fn held_on(&self, shard: u32) -> u32 {
+        self.held.get(&shard).map_or(0, |held| u32::try_from(held.len()).unwrap_or(u32::MAX))
+    }
+}
+
+pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
+    let signals = Signals::catch()?;
+    let attach = async {
+        let client = connect(&args.client).await?;
+        let options = ConsumerOptions { credit: args.in_flight_max(), ..ConsumerOptions::default() };
+        Ok::<_, Failure>((client.consume(&args.subscription, options).await?, client))
+    };
+    let Some((mut consumer, client)) = signals.cancel_on_signal(attach).await.transpose()? else {
+        return Ok(());
+    };
+    let publisher = client.publisher(PublisherOptions::default());
+    let mut moved = MoveStats::default();
+    let moving = move_messages(&args, &mut consumer, &publisher, &mut moved);
+    let result = signals.cancel_on_signal(moving).await.unwrap_or(Ok(()));
+    signals.exit_on_next();
+    // Messages in flight are committed; the rest return to the queue.
+    publisher.flush().await;
+    // Release instead of nack: a refusal by the target topic must not count as a failed attempt.
+    moved.held.values().flat_map(BTreeMap::values).for_each(|delivery| drop(delivery.release()));
+    consumer.close().await;
+    result?;
+    let MoveStats { moved: count, stale, unknown, refused, refusal, .. } = &moved;
+    output.result(
+        format!(
+            "moved {}; {refused} refused, {stale} redelivered before the commit, {unknown} with unknown outcome", counted(*count, "message")
+        ),
+        &moved,
+    )?;
+    let Some(refusal) = refusal else { return Ok(()) };
+    let held_max = Limits::default().credit_max;
+    let stopped_early = match moved.held.keys().any(|shard| moved.held_on(*shard) >= held_max) {
+        true => format!(", and the command stopped because it can skip at most {held_max} per shard"),
+        false => String::new(),
+    };
+    let text = format!(
+        "{refused} messages stay in subscription {}{stopped_early}; last refusal: {}",
+        args.subscription, refusal.message
+    );
+    Err(Failure::Refused(Refusal::new(refusal.reason, text)))
+}
+
+async fn move_messages(
+    args: &MoveArgs,
+    consumer: &mut Consumer,
+    publisher: &Publisher,
+    moved: &mut MoveStats,
+) -> Result<(), Failure> {
+    let mut committing = FuturesUnordered::new();
+    let mut taken = 0;
+    let mut idle_since = Instant::now();
+    let credits: BTreeMap<u32, u32> =
+        consumer.attachments().map(|a| a.borrow().clone()).map(|a| (a.shard, a.credit)).collect();
+    while args.count.is_none_or(|count| moved.moved < count) {
+        let may_take = args.count.is_none_or(|count| taken < count);
+        tokio::select! {
+            biased;
+            Some((delivery, outcome)) = committing.next(), if !committing.is_empty() => {
+                idle_since = Instant::now();
+                let shard = Delivery::shard(&delivery);
+                if !record_outcome(delivery, outcome, moved)? {
+                    taken -= 1;
+                    // Each held message uses up credit, so the credit grows with them as far as it can.
+                    let held = moved.held_on(shard);
+                    if held >= Limits::default().credit_max {
+                        return Ok(());
+                    }
+                    consumer.set_credit(shard, credits.get(&shard).map_or(1, |credit| credit + held));
+                }
+            }
+            next = consumer.next(), if may_take => {
+                let Some(delivery) = next else { return Ok(()) };
+                let delivery = delivery?;
+                taken += 1;
+                idle_since = Instant::now();
+                let message = strip_dead_letter_headers(&delivery.message, &args.topic);
+                let commit = Commit::new().ack(&delivery).publish(&args.topic, message).must_store();
+                let sent = publisher.send_commit(commit).await;
+                committing.push(async move {
+                    let outcome = match sent {
+                        Ok(confirmation) => confirmation.await,
+                        Err(error) => Err(error),
+                    };
+                    (delivery, outcome)
+                });
+            }
+            () = sleep_until(idle_since + args.idle.unwrap_or_default()),
+                if args.idle.is_some() && committing.is_empty() => return Ok(()),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the message to publish to the topic `to`. A dead letter that returns to its original topic loses its
+/// dead-letter headers. In any other topic, it keeps these headers, which explain why it failed.
+fn strip_dead_letter_headers(message: &Message, to: &str) -> Message {
+    let mut message = message.clone();
+    let is_original_topic = |(name, value): &(String, Bytes)| {
+        name == "quorate-dead-letter-topic" && value.as_ref() == to.as_bytes()
+    };
+    if message.headers.iter().any(is_original_topic) {
+        message.headers.retain(|(name, _)| !name.starts_with("quorate-dead-letter-"));
+    }
+    message
+}
+
+/// Records the outcome of a commit. Returns true if the message was moved.
+fn record_outcome<T>(
+    delivery: Delivery,
+    outcome: Result<T, PublishError>,
+    moved: &mut MoveStats,
+) -> Result<bool, Failure> {
+    match outcome {
+        Ok(_) => {
+            moved.moved += 1;
+            return Ok(true);
+        }
+        Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => moved.stale += 1,
+        Err(PublishError::Refused(refusal)) if affects_only_one_message(refusal.reason) => {
+            moved.hold(delivery, refusal)
+        }
+        Err(error @ (PublishError::Refused(_) | PublishError::Closed)) => return Err(error.into()),
+        Err(
+            PublishError::NotSent { .. }
+            | PublishError::TimedOut { .. }
+            | PublishError::Unknown
+            | PublishError::Duplicate,
+        ) => {
+            // If the commit did succeed, this nack has no effect.
+            drop(delivery.nack());
+            moved.unknown += 1;
+        }
+    }
+    Ok(false)
+}
+
+/// Returns true if the refusal concerns only one message, so that other messages can still be moved.
+fn affects_only_one_message(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::Unroutable
+            | Reason::AlreadyPublished
+            | Reason::MessageTooLarge
+            | Reason::InvalidArgument
+            | Reason::CrossShard
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letter_headers_are_stripped_only_for_the_original_topic() {
+        let message = Message::new("x")
+            .header("own", "1")
+            .header("quorate-dead-letter-topic", "orders")
+            .header("quorate-dead-letter-reason", "rejected");
+        let names = |to| {
+            strip_dead_letter_headers(&message, to).headers.into_iter().map(|(n, _)| n).collect::<Vec<_>>()
+        };
+        assert_eq!(names("orders"), ["own"]);
+        assert_eq!(names("archive").len(), 3);
+    }
+}

@@ -1,0 +1,60 @@
+//! Parses the start position of a binding (`--start`) and the target of `quorate subscription seek`.
+
+use crate::commands::time;
+use quorate_client::{SeekTo, Start};
+
+/// Parses `latest`, `earliest`, `offset:N` or `time:T`.
+pub(super) fn parse_start(text: &str) -> Result<Start, String> {
+    match text.split_once(':') {
+        None if text == "latest" => Ok(Start::Latest),
+        None if text == "earliest" => Ok(Start::Earliest),
+        Some(("offset", offset)) => offset
+            .parse()
+            .map(Start::Offset)
+            .map_err(|_| format!("invalid offset {offset:?}: expected offset:N")),
+        Some(("time", at)) => time::parse(at).map(Start::Time),
+        _ => Err(format!("{text:?} is not one of latest, earliest, offset:N, time:2026-01-31T12:00:00Z")),
+    }
+}
+
+/// Parses a start position or `mark:NAME`.
+pub(super) fn parse_seek_target(text: &str) -> Result<SeekTo, String> {
+    if let Some(("mark", name)) = text.split_once(':') {
+        return Ok(SeekTo::Mark(name.to_owned()));
+    }
+    let to = parse_start(text).map_err(|error| format!("{error}, mark:NAME"))?;
+    Ok(match to {
+        Start::Latest => SeekTo::Latest,
+        Start::Earliest => SeekTo::Earliest,
+        Start::Offset(offset) => SeekTo::Offset(offset),
+        Start::Time(time) => SeekTo::Time(time),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_types::Millis;
+
+    #[test]
+    fn seek_target_is_a_start_or_a_mark() {
+        assert_eq!(parse_seek_target("latest"), Ok(SeekTo::Latest));
+        assert_eq!(parse_seek_target("earliest"), Ok(SeekTo::Earliest));
+        assert_eq!(parse_seek_target("offset:17"), Ok(SeekTo::Offset(17)));
+        assert_eq!(parse_seek_target("time:1500"), Ok(SeekTo::Time(Millis::new(1_500))));
+        assert_eq!(parse_seek_target("mark:before-release"), Ok(SeekTo::Mark("before-release".to_owned())));
+        assert!(parse_seek_target("mark").is_err());
+    }
+
+    #[test]
+    fn start_is_a_keyword_an_offset_or_a_time() {
+        assert_eq!(parse_start("latest"), Ok(Start::Latest));
+        assert_eq!(parse_start("earliest"), Ok(Start::Earliest));
+        assert_eq!(parse_start("offset:17"), Ok(Start::Offset(17)));
+        assert_eq!(parse_start("time:1500"), Ok(Start::Time(Millis::new(1_500))));
+        assert_eq!(parse_start("time:1970-01-01T00:00:02Z"), Ok(Start::Time(Millis::new(2_000))));
+        for wrong in ["", "first", "offset", "offset:-1", "time:yesterday", "earliest:1"] {
+            assert!(parse_start(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,360 @@
+//! The settings of `quorate serve` before validation. Each declaration defines a flag, an environment variable and a
+//! TOML key.
+
+use super::settings::LogFormat;
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::str::FromStr;
+
+/// Declares a section of the configuration. Every setting is optional, so that a lower layer can supply its value.
+macro_rules! section {
+    ($(#[$meta:meta])* $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty,)* } $(sections { $($(#[$part_meta:meta])* $part:ident: $part_type:ty,)* })?) => {
+        #[derive(Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        $(#[$meta])*
+        pub(crate) struct $name {
+            $($(#[$field_meta])* #[serde(skip_serializing_if = "Option::is_none")] pub(crate) $field: Option<$type>,)*
+            $($($(#[$part_meta])* #[command(flatten)] pub(crate) $part: $part_type,)*)?
+        }
+
+        impl $name {
+            /// Merges two layers. A value in `self` overrides the value in `lower`.
+            pub(crate) fn or(self, lower: Self) -> Self {
+                Self {
+                    $($field: self.$field.or(lower.$field),)*
+                    $($($part: self.$part.or(lower.$part),)*)?
+                }
+            }
+        }
+    };
+}
+
+section! {
+    /// The settings from one layer: flags and environment variables, or the configuration file.
+    RawSettings {
+        /// Unique id of this node, 1 or more; never changes.
+        #[arg(long, value_name = "ID", env = "QUORATE_NODE")]
+        node: u64,
+        /// Derive the node id from this StatefulSet pod name.
+        ///
+        /// The id is the pod's ordinal plus one: "quorate-0" is node 1.
+        #[arg(long, value_name = "NAME", env = "QUORATE_POD")]
+        pod: String,
+        /// Data directory; created if it does not exist.
+        #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
+        data_dir: PathBuf,
+        /// Peer addresses of all nodes, including this one [default: a single node].
+        ///
+        /// Give the same list to every node.
+        #[arg(long, value_name = "ID=HOST:PORT,…", env = "QUORATE_PEERS", value_delimiter = ',')]
+        peers: Vec<Peer>,
+        /// Join the cluster of the listed peers as a new node.
+        ///
+        /// Has no effect on a node that is in the list itself.
+        #[arg(long, value_name = "BOOL", env = "QUORATE_JOIN", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        join: bool,
+        /// Zone of this node, such as a rack or data centre.
+        ///
+        /// Replicas are spread over as many zones as possible.
+        #[arg(long, value_name = "NAME", env = "QUORATE_ZONE")]
+        zone: String,
+        /// Create topics on their first publish or bind.
+        #[arg(long, value_name = "BOOL", env = "QUORATE_AUTO_CREATE_TOPICS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        auto_create_topics: bool,
+        /// Allow listening on the network without TLS or authentication.
+        #[arg(long, value_name = "BOOL", env = "QUORATE_INSECURE", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        insecure: bool,
+        /// Number of worker threads; 0 uses one per core.
+        ///
+        /// Nodes that share a machine should divide its cores between them.
+        #[arg(long, value_name = "COUNT", env = "QUORATE_WORKER_THREADS", value_parser = clap::value_parser!(u16).range(..=1_024))]
+        worker_threads: u16,
+    }
+    sections {
+        /// Addresses to bind.
+        listen: Listen,
+        /// Addresses to advertise.
+        advertise: Advertise,
+        /// Certificates.
+        tls: Tls,
+        /// Authentication.
+        auth: Auth,
+        /// Limits.
+        limits: Limits,
+        /// Replication.
+        consensus: Consensus,
+        /// Storage.
+        storage: Storage,
+        /// Logs.
+        log: Log,
+        /// Traces.
+        trace: Trace,
+    }
+}
+
+section! {
+    /// Addresses to bind, HOST:PORT.
+    #[command(next_help_heading = "Addresses")]
+    Listen {
+        /// Address to listen on for clients.
+        #[arg(id = "listen.client", long = "listen-client", value_name = "HOST:PORT", env = "QUORATE_LISTEN_CLIENT")]
+        client: String,
+        /// Address to listen on for other nodes.
+        #[arg(id = "listen.peer", long = "listen-peer", value_name = "HOST:PORT", env = "QUORATE_LISTEN_PEER")]
+        peer: String,
+        /// Address for metrics and health checks, or "off".
+        ///
+        /// Serves /metrics, /healthz, /startupz and /readyz.
+        #[arg(id = "listen.http", long = "listen-http", value_name = "HOST:PORT", env = "QUORATE_LISTEN_HTTP")]
+        http: String,
+    }
+}
+
+section! {
+    /// Addresses to advertise, if they differ from the listen addresses.
+    #[command(next_help_heading = "Addresses")]
+    Advertise {
+        /// Address that clients use [default: the listen address].
+        #[arg(id = "advertise.client", long = "advertise-client", value_name = "HOST:PORT", env = "QUORATE_ADVERTISE_CLIENT")]
+        client: String,
+        /// Address that other nodes use [default: the listen address].
+        #[arg(id = "advertise.peer", long = "advertise-peer", value_name = "HOST:PORT", env = "QUORATE_ADVERTISE_PEER")]
+        peer: String,
+    }
+}
+
+section! {
+    /// Certificates and keys, in PEM. They are read again when the files change.
+    #[command(next_help_heading = "TLS")]
+    Tls {
+        /// Certificate chain for the client port [default: no TLS].
+        #[arg(id = "tls.client_cert", long = "tls-client-cert", value_name = "PATH", env = "QUORATE_TLS_CLIENT_CERT")]
+        client_cert: PathBuf,
+        /// Private key of the client port's certificate.
+        #[arg(id = "tls.client_key", long = "tls-client-key", value_name = "PATH", env = "QUORATE_TLS_CLIENT_KEY")]
+        client_key: PathBuf,
+        /// Certificate authorities that sign client certificates.
+        ///
+        /// Without --auth, every client needs a certificate from one of them.
+        #[arg(id = "tls.client_ca", long = "tls-client-ca", value_name = "PATH", env = "QUORATE_TLS_CLIENT_CA")]
+        client_ca: PathBuf,
+        /// Certificate for connections between nodes, in both directions.
+        ///
+        /// It must name the host of this node's peer address.
+        #[arg(id = "tls.peer_cert", long = "tls-peer-cert", value_name = "PATH", env = "QUORATE_TLS_PEER_CERT")]
+        peer_cert: PathBuf,
+        /// Private key of the peer certificate.
+        #[arg(id = "tls.peer_key", long = "tls-peer-key", value_name = "PATH", env = "QUORATE_TLS_PEER_KEY")]
+        peer_key: PathBuf,
+        /// Certificate authorities that sign node certificates.
+        ///
+        /// Any holder of such a certificate is trusted as a node of this cluster.
+        #[arg(id = "tls.peer_ca", long = "tls-peer-ca", value_name = "PATH", env = "QUORATE_TLS_PEER_CA")]
+        peer_ca: PathBuf,
+        /// Accept only peer certificates with one of these names.
+        ///
+        /// Use this if the authority also signs other certificates. The first label of a name may be *.
+        #[arg(id = "tls.peer_names", long = "tls-peer-names", value_name = "NAME,…", env = "QUORATE_TLS_PEER_NAMES", value_delimiter = ',')]
+        peer_names: Vec<String>,
+    }
+}
+
+section! {
+    /// Authentication of clients. Files are read again when they change.
+    #[command(next_help_heading = "Authentication")]
+    Auth {
+        /// Require a password, token or certificate from clients.
+        ///
+        /// Use the same value on all nodes.
+        #[arg(id = "auth.enabled", long = "auth", value_name = "BOOL", env = "QUORATE_AUTH", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        enabled: bool,
+        /// Public keys of the token issuer (JWKS).
+        #[arg(id = "auth.jwks_file", long = "auth-jwks-file", value_name = "PATH", env = "QUORATE_AUTH_JWKS_FILE")]
+        jwks_file: PathBuf,
+        /// Required issuer of tokens (iss).
+        #[arg(id = "auth.jwt_issuer", long = "auth-jwt-issuer", value_name = "NAME", env = "QUORATE_AUTH_JWT_ISSUER")]
+        jwt_issuer: String,
+        /// Required audience of tokens (aud).
+        #[arg(id = "auth.jwt_audience", long = "auth-jwt-audience", value_name = "NAME", env = "QUORATE_AUTH_JWT_AUDIENCE")]
+        jwt_audience: String,
+        /// File with the password of the first user, `admin`.
+        ///
+        /// It is read only while the cluster has no users.
+        #[arg(id = "auth.admin_password_file", long = "auth-admin-password-file", value_name = "PATH", env = "QUORATE_AUTH_ADMIN_PASSWORD_FILE")]
+        admin_password_file: PathBuf,
+    }
+}
+
+section! {
+    /// Limits on time and memory.
+    #[command(next_help_heading = "Limits")]
+    Limits {
+        /// Detach a node's consumers when it is silent for this long.
+        #[arg(long, value_name = "MS", env = "QUORATE_SESSION_TIMEOUT_MS")]
+        session_timeout_ms: u64,
+        /// Time to wait for a majority before failing with NO_QUORUM.
+        #[arg(long, value_name = "MS", env = "QUORATE_OPERATION_TIMEOUT_MS")]
+        operation_timeout_ms: u64,
+        /// Maximum bytes of unanswered publishes per connection.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_CONNECTION_BYTES_MAX")]
+        connection_bytes_max: u64,
+        /// Maximum bytes of unanswered operations over all connections.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_NODE_BYTES_MAX")]
+        node_bytes_max: u64,
+        /// Refuse publishes (DISK_LOW) when less disk space is free.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_FREE_BYTES_MIN")]
+        disk_free_bytes_min: u64,
+        /// Refuse publishes (MEMORY_HIGH) when the process uses more memory.
+        ///
+        /// 0 means 80% of the memory of the control group or the machine.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_BYTES_MAX")]
+        memory_bytes_max: u64,
+        /// Maximum bytes in the buffers of all client connections.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_UNREAD_BYTES_MAX")]
+        unread_bytes_max: u64,
+        /// Maximum number of client connections, not counting anonymous ones.
+        #[arg(long, value_name = "COUNT", env = "QUORATE_CONNECTIONS_MAX")]
+        connections_max: u64,
+        /// Compact topics by key when that frees this many bytes.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_COMPACTION_BYTES_MIN")]
+        compaction_bytes_min: u64,
+    }
+}
+
+section! {
+    /// Timing of replication, and maintenance of the log.
+    #[command(next_help_heading = "Replication")]
+    Consensus {
+        /// Time between the heartbeats of an idle leader.
+        #[arg(long, value_name = "MS", env = "QUORATE_HEARTBEAT_INTERVAL_MS")]
+        heartbeat_interval_ms: u64,
+        /// Time before a replica without a leader requests a pre-vote.
+        #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT_MIN_MS")]
+        election_timeout_min_ms: u64,
+        /// Time that followers wait for a silent leader (its lease).
+        ///
+        /// If the leader's process has exited, they start an election immediately.
+        #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT_MAX_MS")]
+        election_timeout_max_ms: u64,
+        /// Time between writes of changed state to the store.
+        #[arg(long, value_name = "MS", env = "QUORATE_CHECKPOINT_INTERVAL_MS")]
+        checkpoint_interval_ms: u64,
+        /// Bytes of log between snapshots.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_SNAPSHOT_BYTES")]
+        snapshot_bytes: u64,
+        /// Merge small log entries when a group has this many.
+        #[arg(long, value_name = "ENTRIES", env = "QUORATE_MERGE_ENTRIES_MIN")]
+        merge_entries_min: u64,
+    }
+}
+
+section! {
+    /// The log on disk.
+    #[command(next_help_heading = "Storage")]
+    Storage {
+        /// Size of one log segment file.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_SEGMENT_BYTES")]
+        segment_bytes: u64,
+        /// Bytes of recent log to keep in memory.
+        #[arg(long, value_name = "BYTES", env = "QUORATE_WINDOW_BYTES")]
+        window_bytes: u64,
+    }
+}
+
+section! {
+    /// Logging.
+    #[command(next_help_heading = "Logs")]
+    Log {
+        /// Log level: error, warn, info, debug or trace.
+        ///
+        /// Levels can be set per module, as in "info,quorate_node=debug".
+        #[arg(id = "log.filter", long = "log-filter", value_name = "FILTER", env = "QUORATE_LOG_FILTER")]
+        filter: String,
+        /// Format of log lines.
+        #[arg(id = "log.format", long = "log-format", value_enum, env = "QUORATE_LOG_FORMAT")]
+        format: LogFormat,
+    }
+}
+
+section! {
+    /// Tracing of messages that have a sampled `traceparent` header.
+    #[command(next_help_heading = "Traces")]
+    Trace {
+        /// Address of an OTLP/gRPC collector, or "off".
+        #[arg(id = "trace.collector", long = "trace-collector", value_name = "HOST:PORT", env = "QUORATE_TRACE_COLLECTOR")]
+        collector: String,
+        /// Number of traces to sample per million.
+        ///
+        /// All nodes sample the same traces.
+        #[arg(id = "trace.per_million", long = "trace-per-million", value_name = "COUNT", env = "QUORATE_TRACE_PER_MILLION", value_parser = clap::value_parser!(u32).range(..=1_000_000))]
+        per_million: u32,
+    }
+}
+
+/// A node's id and peer address, written as `ID=HOST:PORT`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Peer {
+    pub(crate) node: u64,
+    pub(crate) address: String,
+}
+
+impl FromStr for Peer {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text.trim().split_once('=').and_then(|(id, address)| {
+            let node = id.trim().parse().ok().filter(|id| *id > 0)?;
+            Some(Self { node, address: address.trim().to_owned() })
+        });
+        parts.ok_or_else(|| format!("{text:?} is not ID=HOST:PORT, such as 2=10.0.0.2:7421"))
+    }
+}
+
+impl TryFrom<String> for Peer {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Peer> for String {
+    fn from(peer: Peer) -> Self {
+        format!("{}={}", peer.node, peer.address)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upper_layer_overrides_individual_settings() {
+        let upper = RawSettings {
+            node: Some(2),
+            listen: Listen { client: Some("a:1".to_owned()), ..Listen::default() },
+            ..RawSettings::default()
+        };
+        let lower = RawSettings {
+            node: Some(3),
+            auto_create_topics: Some(true),
+            listen: Listen { client: Some("b:1".to_owned()), peer: Some("b:2".to_owned()), http: None },
+            ..RawSettings::default()
+        };
+        let merged = upper.or(lower);
+        assert_eq!((merged.node, merged.auto_create_topics), (Some(2), Some(true)));
+        assert_eq!(merged.listen.client.as_deref(), Some("a:1"));
+        assert_eq!(merged.listen.peer.as_deref(), Some("b:2"));
+    }
+
+    #[test]
+    fn peer_round_trips() {
+        let peer: Peer = "2=host:7421".parse().unwrap();
+        assert_eq!(String::from(peer), "2=host:7421");
+        for bad in ["", "2", "0=host:1", "x=host:1"] {
+            assert!(bad.parse::<Peer>().unwrap_err().contains("ID=HOST:PORT"), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Encodes a message as one line of JSON, for `quorate export` and `quorate import`.
+//!
+//! A value that is valid UTF-8 is written as a string, such as `payload`. Any other value is written in base64, in a
+//! field with the suffix `_base64`. A line may have only one of the two fields.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use quorate_client::Message;
+use quorate_types::Millis;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use thiserror::Error;
+
+/// Maximum length of a line. The largest publish (4 MiB) fits in base64, but not if JSON has to escape every byte.
+pub(crate) const LINE_BYTES_MAX: usize = 16 << 20;
+
+/// Why a line cannot be decoded.
+#[derive(Debug, Error)]
+pub(crate) enum LineError {
+    #[error("not a valid JSON message: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("{0} is not valid base64")]
+    Base64(&'static str),
+    #[error("{0} is given both as text and as base64; remove one of them")]
+    TextAndBase64(&'static str),
+}
+
+/// Where and when an exported message was stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Location {
+    pub(crate) topic: String,
+    pub(crate) shard: u32,
+    pub(crate) offset: u64,
+    pub(crate) time_ms: u64,
+}
+
+/// The JSON form of a message. Topic, shard, offset and time are only informative: an import ignores them.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_ms: Option<u64>,
+    #[serde(default)]
+    subject: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    headers: Vec<Header>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_base64: Option<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    message_id: String,
+    #[serde(default, skip_serializing_if = "is_none")]
+    ttl_ms: u64,
+    #[serde(default, skip_serializing_if = "is_none")]
+    deliver_at_ms: u64,
+    #[serde(default, skip_serializing_if = "is_none")]
+    delay_ms: u64,
+    #[serde(default, skip_serializing_if = "is_lowest")]
+    priority: u8,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Header {
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
+fn is_none(ms: &u64) -> bool {
+    *ms == 0
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
+fn is_lowest(priority: &u8) -> bool {
+    *priority == 0
+}
+
+/// Encodes a message as a line, without a line feed.
+pub(crate) fn encode(location: Location, message: Message) -> Result<Vec<u8>, LineError> {
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let header = |(name, value): (String, Bytes)| {
+        let (value, value_base64) = encode_bytes(&value);
+        Header { name, value, value_base64 }
+    };
+    let (key, key_base64) = if message.key.is_empty() { (None, None) } else { encode_bytes(&message.key) };
+    let (payload, payload_base64) = encode_bytes(&message.payload);
+    Ok(serde_json::to_vec(&Line {
+        topic: Some(location.topic),
+        shard: Some(location.shard),
+        offset: Some(location.offset),
+        time_ms: Some(location.time_ms),
+        subject: message.subject,
+        key,
+        key_base64,
+        headers: message.headers.into_iter().map(header).collect(),
+        payload,
+        payload_base64,
+        message_id: message.message_id,
+        ttl_ms: ms(message.ttl),
+        deliver_at_ms: message.deliver_at.get(),
+        delay_ms: ms(message.delay),
+        priority: message.priority,
+    })?)
+}
+
+/// Decodes a line into a message.
+///
+/// # Errors
+/// [`LineError`] if the line is not a valid message.
+pub(crate) fn decode(line: &[u8]) -> Result<Message, LineError> {
+    let line: Line = serde_json::from_slice(line)?;
+    let header = |header: Header| {
+        Ok::<_, LineError>((
+            header.name,
+            decode_bytes("a header's value", header.value, header.value_base64)?,
+        ))
+    };
+    Ok(Message {
+        subject: line.subject,
+        key: decode_bytes("key", line.key, line.key_base64)?,
+        headers: line.headers.into_iter().map(header).collect::<Result<_, _>>()?,
+        payload: decode_bytes("payload", line.payload, line.payload_base64)?,
+        message_id: line.message_id,
+        ttl: Duration::from_millis(line.ttl_ms),
+        deliver_at: Millis::new(line.deliver_at_ms),
+        delay: Duration::from_millis(line.delay_ms),
+        priority: line.priority,
+    })
+}
+
+fn encode_bytes(bytes: &[u8]) -> (Option<String>, Option<String>) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text.to_owned()), None),
+        Err(_) => (None, Some(STANDARD.encode(bytes))),
+    }
+}
+
+fn decode_bytes(
+    field: &'static str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Bytes, LineError> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(LineError::TextAndBase64(field)),
+        (Some(text), None) => Ok(text.into()),
+        (None, Some(base64)) => Ok(STANDARD.decode(base64).map_err(|_| LineError::Base64(field))?.into()),
+        (None, None) => Ok(Bytes::new()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message() -> Message {
+        Message::new(vec![0xff, 0x00])
+            .subject("a.b")
+            .key("k")
+            .header("text", "t")
+            .header("bytes", vec![0xfe])
+            .header("empty", "")
+            .message_id("id")
+            .ttl(Duration::from_secs(5))
+            .deliver_at(Millis::new(1 << 41))
+            .delay(Duration::from_millis(7))
+            .priority(9)
+    }
+
+    #[test]
+    fn message_round_trips() {
+        let location = Location { topic: "t".to_owned(), shard: 1, offset: 9, time_ms: 8 };
+        for message in
+            [message(), Message::new("text"), Message::default(), Message::new("x").key(vec![0xff])]
+        {
+            let line = encode(location.clone(), message.clone()).unwrap();
+            assert!(!line.contains(&b'\n'));
+            assert_eq!(decode(&line).unwrap(), message);
+        }
+    }
+
+    #[test]
+    fn lines_from_older_versions_are_decoded() {
+        let line = br#"{"topic":"t","shard":0,"offset":3,"time_ms":5,"subject":"a","key":"k","headers":[{"name":"h","value":"v"}],"payload_base64":"/wA="}"#;
+        let message = Message::new(vec![0xff, 0]).subject("a").key("k").header("h", "v");
+        assert_eq!(decode(line).unwrap(), message);
+        assert_eq!(decode(br#"{"payload":"by hand"}"#).unwrap(), Message::new("by hand"));
+    }
+
+    #[test]
+    fn invalid_line_is_rejected_with_a_reason() {
+        let why = |line: &str| decode(line.as_bytes()).unwrap_err().to_string();
+        assert!(why("nothing").contains("not a valid JSON message"));
+        assert!(why(r#"{"payloads":"x"}"#).contains("payloads"));
+        assert!(why(r#"{"payload_base64":"%"}"#).contains("base64"));
+        assert!(why(r#"{"payload":"x","payload_base64":"eA=="}"#).contains("payload"));
+        assert!(why(r#"{"priority":300}"#).contains("300"));
+    }
+}

@@ -1,0 +1,343 @@
+//! Checks the events of a trial against the delivery guarantees: sends, confirms, deliveries, acks and the final read.
+//!
+//! Each event is checked when it is recorded, in constant time. The checker stores only a few bytes per message.
+
+use super::payload::MessageId;
+use super::verdict::{Counts, Violations};
+use quorate_types::Shards;
+
+/// The outcome of a publish, as far as the publisher knows. After a timeout, the outcome is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The publisher got a receipt. The message must stay stored at this offset.
+    Confirmed {
+        /// The message's offset in the topic.
+        offset: u64,
+    },
+    /// The message was definitely refused. It must never appear.
+    Refused,
+    /// The message may appear, but at most once.
+    Unknown,
+}
+
+/// One delivery of a message to a consumer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ObservedDelivery {
+    /// The message that was delivered.
+    pub(crate) key: MessageId,
+    /// The message's offset in the topic.
+    pub(crate) offset: u64,
+    /// The delivery attempt, counted from 1.
+    pub(crate) attempt: u32,
+    /// The attachment that received the message. Each attach has a new id, even if the same consumer reattaches.
+    pub(crate) attachment: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Message {
+    /// The offset at which the message was first seen, plus 1; 0 if it was not seen.
+    offset_plus_one: u64,
+    state: State,
+    read_back: bool,
+    stored_twice: bool,
+    /// The offset in the workers' target topic, plus 1; 0 if the message was not moved.
+    moved: u64,
+    moved_twice: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Pending,
+    Confirmed,
+    Refused,
+    Unknown,
+}
+
+/// The delivery state of one message in one subscription.
+#[derive(Clone, Copy, Debug, Default)]
+struct DeliveryState {
+    /// The message's rank among the subscription's first deliveries, counted from 1; 0 if it was not delivered.
+    order: u32,
+    /// The highest attempt that was delivered. `attachment` received it.
+    attempt: u32,
+    attachment: u32,
+    /// The attempt whose ack was committed; 0 if no ack was committed.
+    acked: u32,
+    violated: bool,
+}
+
+#[derive(Debug)]
+struct Subscription {
+    /// True if the subscription never has more than one consumer, so that first deliveries must be in order.
+    exclusive: bool,
+    first_deliveries: u32,
+    /// Indexed by publisher, then by sequence number.
+    delivered: Vec<Vec<DeliveryState>>,
+    confirmed_missing: u64,
+}
+
+/// The state of all messages of one trial. Publishers and subscriptions are numbered from 0.
+#[derive(Debug)]
+pub(crate) struct Checker {
+    messages: Vec<Vec<Message>>,
+    subscriptions: Vec<Subscription>,
+    /// The message that was seen at each offset. The offsets are dense, because only this trial uses the topic.
+    offsets: Vec<Option<MessageId>>,
+    counts: Counts,
+    violations: Violations,
+}
+
+/// How far an offset may exceed the expected range before it counts as a violation. Offsets index a vector, so a
+/// corrupt offset must not cause a huge allocation.
+const OFFSET_SLACK: u64 = 1 << 20;
+/// The expected range of offsets per sent message. It allows for offsets that include the shard, as computed by
+/// [`super::history::History`].
+const OFFSETS_PER_MESSAGE: u64 = 4 * Shards::MAX as u64;
+
+impl Checker {
+    /// Creates an empty checker. `exclusive` has one flag per subscription, which is true if it has one consumer at a
+    /// time.
+    #[must_use]
+    pub(crate) fn new(publishers: usize, exclusive: &[bool]) -> Self {
+        let subscription = |&exclusive: &bool| Subscription {
+            exclusive,
+            first_deliveries: 0,
+            delivered: vec![Vec::new(); publishers],
+            confirmed_missing: 0,
+        };
+        Self {
+            messages: vec![Vec::new(); publishers],
+            subscriptions: exclusive.iter().map(subscription).collect(),
+            offsets: Vec::new(),
+            counts: Counts::default(),
+            violations: Violations::default(),
+        }
+    }
+
+    /// Records that a publisher is about to send its next message, and returns the id of that message.
+    pub(crate) fn record_send(&mut self, publisher: u32) -> Option<MessageId> {
+        let messages = self.messages.get_mut(usize::try_from(publisher).ok()?)?;
+        let key = MessageId { publisher, sequence: messages.len() as u64 };
+        messages.push(Message::default());
+        self.counts.sent += 1;
+        Some(key)
+    }
+
+    /// Records the outcome of a publish. Only the first outcome of a message is counted.
+    pub(crate) fn record_outcome(&mut self, key: MessageId, outcome: Outcome) {
+        let state = match outcome {
+            Outcome::Confirmed { .. } => State::Confirmed,
+            Outcome::Refused => State::Refused,
+            Outcome::Unknown => State::Unknown,
+        };
+        let Some(message) = self.message(key) else { return };
+        let first_answer = message.state == State::Pending;
+        message.state = state;
+        if !first_answer {
+            return;
+        }
+        match outcome {
+            Outcome::Confirmed { offset } => {
+                self.counts.confirmed += 1;
+                self.record_offset(key, offset);
+                for subscription in &mut self.subscriptions {
+                    if subscription.slot(key).is_some_and(|d| d.order == 0) {
+                        subscription.confirmed_missing += 1;
+                    }
+                }
+            }
+            Outcome::Refused => self.counts.refused += 1,
+            Outcome::Unknown => self.counts.unknown += 1,
+        }
+    }
+
+    /// Records a delivery to a consumer of `subscription`.
+    pub(crate) fn record_delivery(&mut self, subscription: usize, seen: ObservedDelivery) {
+        self.counts.delivered += 1;
+        let Some(message) = self.message(seen.key) else {
+            self.violations.corrupt += 1;
+            return;
+        };
+        let confirmed = message.state == State::Confirmed;
+        self.record_offset(seen.key, seen.offset);
+        let Some(subscription) = self.subscriptions.get_mut(subscription) else { return };
+        let order = subscription.first_deliveries + 1;
+        let Some(slot) = subscription.slot(seen.key) else { return };
+        if slot.order == 0 {
+            slot.order = order;
+            subscription.first_deliveries = order;
+            if confirmed {
+                subscription.confirmed_missing -= 1;
+            }
+        } else {
+            self.counts.redelivered += 1;
+        }
+        let Some(slot) = subscription.slot(seen.key) else { return };
+        if slot.attempt == seen.attempt && slot.attachment != seen.attachment {
+            self.violations.leased_twice += 1;
+        }
+        // If the acked attempt arrives on another attachment, the check above has counted it. If it arrives on the same
+        // attachment, or a newer attempt arrives, the message was redelivered after its ack.
+        let again = slot.acked != 0
+            && (seen.attempt > slot.acked
+                || (seen.attempt == slot.acked && seen.attachment == slot.attachment));
+        if again && !slot.violated {
+            slot.violated = true;
+            self.violations.delivered_after_ack += 1;
+        }
+        if seen.attempt >= slot.attempt {
+            (slot.attempt, slot.attachment) = (seen.attempt, seen.attachment);
+        }
+    }
+
+    /// Records that the cluster has committed the ack of this attempt.
+    pub(crate) fn record_ack(&mut self, subscription: usize, key: MessageId, attempt: u32) {
+        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(key)) else { return };
+        if slot.acked == 0 {
+            self.counts.acked += 1;
+        }
+        slot.acked = attempt;
+        // A newer attempt was delivered before the ack was confirmed. The cluster must not do both.
+        if slot.attempt > attempt && !slot.violated {
+            slot.violated = true;
+            self.violations.delivered_after_ack += 1;
+        }
+    }
+
+    /// Records that the final read found this message at this offset.
+    pub(crate) fn record_stored(&mut self, key: MessageId, offset: u64) {
+        match self.message(key) {
+            Some(message) => message.read_back = true,
+            None => self.violations.corrupt += 1,
+        }
+        self.record_offset(key, offset);
+    }
+
+    /// Records that the final read found this message in the workers' target topic. The topic may be read several
+    /// times.
+    pub(crate) fn record_moved(&mut self, key: MessageId, offset: u64) {
+        let Some(message) = self.message(key) else {
+            self.violations.corrupt += 1;
+            return;
+        };
+        if message.moved == 0 {
+            message.moved = offset.saturating_add(1);
+            self.counts.moved += 1;
+        } else if message.moved != offset.saturating_add(1) && !message.moved_twice {
+            message.moved_twice = true;
+            self.violations.moved_twice += 1;
+        }
+    }
+
+    /// Records a payload that no publisher sent.
+    pub(crate) fn record_corruption(&mut self) {
+        self.violations.corrupt += 1;
+    }
+
+    /// Returns the number of confirmed messages that are not delivered yet, summed over all subscriptions.
+    #[must_use]
+    pub(crate) fn outstanding(&self) -> u64 {
+        self.subscriptions.iter().map(|s| s.confirmed_missing).sum()
+    }
+
+    /// Returns the counts so far.
+    #[must_use]
+    pub(crate) fn counts(&self) -> &Counts {
+        &self.counts
+    }
+
+    /// Returns the violations found so far, before the final check.
+    #[cfg(test)]
+    pub(crate) fn violations(&self) -> &Violations {
+        &self.violations
+    }
+
+    /// Runs the final checks after the topic was read back. A confirmed message that was never seen counts as lost.
+    ///
+    /// `has_workers` is true if workers moved all messages to a second topic, which was also read back.
+    pub(crate) fn finish(&self, has_workers: bool) -> (Counts, Violations) {
+        let mut violations = self.violations.clone();
+        for message in self.messages.iter().flatten() {
+            match message.state {
+                State::Confirmed if !message.read_back => violations.lost_stored += 1,
+                State::Confirmed if has_workers && message.moved == 0 => violations.lost_unmoved += 1,
+                State::Refused if message.offset_plus_one + message.moved != 0 => violations.phantom += 1,
+                _ => {}
+            }
+        }
+        for subscription in &self.subscriptions {
+            violations.lost_undelivered += subscription.confirmed_missing;
+            if subscription.exclusive {
+                violations.out_of_order += count_out_of_order(&self.messages, subscription);
+            }
+        }
+        (self.counts.clone(), violations)
+    }
+
+    fn message(&mut self, key: MessageId) -> Option<&mut Message> {
+        let publisher = usize::try_from(key.publisher).ok()?;
+        self.messages.get_mut(publisher)?.get_mut(usize::try_from(key.sequence).ok()?)
+    }
+
+    /// Records that a receipt, a delivery or a read showed the message at `offset`.
+    fn record_offset(&mut self, key: MessageId, offset: u64) {
+        let sent = self.counts.sent;
+        let Some(message) = self.message(key) else { return };
+        if message.offset_plus_one == 0 {
+            message.offset_plus_one = offset.saturating_add(1);
+        } else if message.offset_plus_one != offset.saturating_add(1) && !message.stored_twice {
+            message.stored_twice = true;
+            self.violations.stored_twice += 1;
+        }
+        let index = (offset < OFFSETS_PER_MESSAGE * sent + OFFSET_SLACK)
+            .then(|| usize::try_from(offset).ok())
+            .flatten();
+        let Some(index) = index else {
+            self.violations.offset_clash += 1;
+            return;
+        };
+        if index >= self.offsets.len() {
+            self.offsets.resize(index + 1, None);
+        }
+        match self.offsets.get_mut(index) {
+            Some(Some(other)) if *other != key => self.violations.offset_clash += 1,
+            Some(slot) => *slot = Some(key),
+            None => {}
+        }
+    }
+}
+
+impl Subscription {
+    fn slot(&mut self, key: MessageId) -> Option<&mut DeliveryState> {
+        let slots = self.delivered.get_mut(usize::try_from(key.publisher).ok()?)?;
+        let index = usize::try_from(key.sequence).ok()?;
+        if index >= slots.len() {
+            slots.resize(index + 1, DeliveryState::default());
+        }
+        slots.get_mut(index)
+    }
+}
+
+/// Counts the confirmed messages that were first delivered after a later confirmed message of the same publisher.
+///
+/// Messages with an unknown outcome are ignored, because a publisher does not wait for a message that timed out.
+fn count_out_of_order(messages: &[Vec<Message>], subscription: &Subscription) -> u64 {
+    let mut count = 0;
+    for (messages, delivered) in messages.iter().zip(&subscription.delivered) {
+        let confirmed =
+            messages.iter().zip(delivered).filter(|(m, d)| m.state == State::Confirmed && d.order > 0);
+        let mut newest = 0;
+        for (_, slot) in confirmed {
+            if slot.order < newest {
+                count += 1;
+            }
+            newest = newest.max(slot.order);
+        }
+    }
+    count
+}
+
+#[cfg(test)]
+#[path = "checker_tests.rs"]
+mod tests;

@@ -1,0 +1,177 @@
+//! Tests that the checker detects each kind of violation, and accepts all allowed behaviour.
+
+use super::*;
+
+fn sent(checker: &mut Checker, publisher: u32, count: u64) -> Vec<MessageId> {
+    (0..count).map(|_| checker.record_send(publisher).unwrap()).collect()
+}
+
+fn seen(key: MessageId, offset: u64, attempt: u32, attachment: u32) -> ObservedDelivery {
+    ObservedDelivery { key, offset, attempt, attachment }
+}
+
+/// Returns a checker with one exclusive subscription and three messages of one publisher, confirmed at offsets 0 to 2.
+fn three_confirmed() -> (Checker, Vec<MessageId>) {
+    let mut checker = Checker::new(1, &[true]);
+    let keys = sent(&mut checker, 0, 3);
+    for (offset, &key) in (0..).zip(&keys) {
+        checker.record_outcome(key, Outcome::Confirmed { offset });
+    }
+    (checker, keys)
+}
+
+fn deliver_all(checker: &mut Checker, keys: &[MessageId]) {
+    for (offset, &key) in (0..).zip(keys) {
+        checker.record_delivery(0, seen(key, offset, 1, 1));
+        checker.record_ack(0, key, 1);
+        checker.record_stored(key, offset);
+    }
+}
+
+#[test]
+fn faultless_run_has_no_violation() {
+    let (mut checker, keys) = three_confirmed();
+    assert_eq!(checker.outstanding(), 3);
+    deliver_all(&mut checker, &keys);
+    assert_eq!(checker.outstanding(), 0);
+    let (counts, violations) = checker.finish(false);
+    assert_eq!(violations, Violations::default());
+    assert_eq!((counts.sent, counts.confirmed, counts.delivered, counts.acked), (3, 3, 3, 3));
+}
+
+#[test]
+fn missing_confirmed_message_is_lost() {
+    let (mut checker, keys) = three_confirmed();
+    deliver_all(&mut checker, &keys[..2]);
+    let (_, violations) = checker.finish(false);
+    assert_eq!((violations.lost_undelivered, violations.lost_stored), (1, 1));
+    assert_eq!(violations.lost(), 2);
+}
+
+#[test]
+fn delivery_before_the_confirm_counts() {
+    let mut checker = Checker::new(1, &[true]);
+    let key = checker.record_send(0).unwrap();
+    checker.record_delivery(0, seen(key, 0, 1, 1));
+    checker.record_outcome(key, Outcome::Confirmed { offset: 0 });
+    assert_eq!(checker.outstanding(), 0);
+}
+
+#[test]
+fn message_at_two_offsets_is_stored_twice() {
+    let (mut checker, keys) = three_confirmed();
+    deliver_all(&mut checker, &keys);
+    checker.record_stored(keys[1], 3);
+    checker.record_stored(keys[1], 4);
+    assert_eq!(checker.finish(false).1, Violations { stored_twice: 1, ..Violations::default() });
+}
+
+#[test]
+fn two_messages_at_one_offset_clash() {
+    let (mut checker, keys) = three_confirmed();
+    checker.record_stored(keys[2], 1);
+    assert_eq!(checker.violations().offset_clash, 1);
+}
+
+#[test]
+fn huge_offset_is_a_violation_and_is_not_allocated() {
+    let (mut checker, keys) = three_confirmed();
+    checker.record_delivery(0, seen(keys[0], u64::MAX - 1, 1, 1));
+    assert_eq!(checker.violations().offset_clash, 1);
+}
+
+#[test]
+fn redelivery_of_an_unacked_message_is_allowed_and_counted() {
+    let (mut checker, keys) = three_confirmed();
+    checker.record_delivery(0, seen(keys[0], 0, 1, 1));
+    checker.record_delivery(0, seen(keys[0], 0, 2, 2));
+    checker.record_ack(0, keys[0], 2);
+    assert_eq!(checker.counts().redelivered, 1);
+    assert_eq!(*checker.violations(), Violations::default());
+}
+
+#[test]
+fn older_attempt_that_arrives_after_the_ack_is_allowed() {
+    let (mut checker, keys) = three_confirmed();
+    checker.record_delivery(0, seen(keys[0], 0, 2, 2));
+    checker.record_ack(0, keys[0], 2);
+    checker.record_delivery(0, seen(keys[0], 0, 1, 1));
+    assert_eq!(*checker.violations(), Violations::default());
+}
+
+#[test]
+fn newer_attempt_after_a_committed_ack_is_a_violation() {
+    let (mut checker, keys) = three_confirmed();
+    deliver_all(&mut checker, &keys);
+    checker.record_delivery(0, seen(keys[0], 0, 2, 2));
+    checker.record_delivery(0, seen(keys[0], 0, 3, 2));
+    assert_eq!(checker.violations().delivered_after_ack, 1, "counted once per message");
+}
+
+#[test]
+fn ack_committed_after_a_newer_attempt_is_a_violation() {
+    let (mut checker, keys) = three_confirmed();
+    checker.record_delivery(0, seen(keys[0], 0, 1, 1));
+    checker.record_delivery(0, seen(keys[0], 0, 2, 2));
+    checker.record_ack(0, keys[0], 1);
+    assert_eq!(checker.violations().delivered_after_ack, 1);
+}
+
+#[test]
+fn one_attempt_for_two_consumers_is_leased_twice() {
+    let (mut checker, keys) = three_confirmed();
+    checker.record_delivery(0, seen(keys[0], 0, 1, 1));
+    checker.record_delivery(0, seen(keys[0], 0, 1, 2));
+    assert_eq!(checker.violations().leased_twice, 1);
+}
+
+#[test]
+fn first_deliveries_of_one_publisher_must_be_in_order() {
+    let (mut checker, keys) = three_confirmed();
+    for i in [0, 2, 1] {
+        checker.record_delivery(0, seen(keys[i], i as u64, 1, 1));
+        checker.record_stored(keys[i], i as u64);
+    }
+    assert_eq!(checker.finish(false).1, Violations { out_of_order: 1, ..Violations::default() });
+}
+
+#[test]
+fn order_is_checked_only_for_exclusive_subscriptions_and_confirmed_messages() {
+    let mut checker = Checker::new(2, &[false, true]);
+    let a = sent(&mut checker, 0, 2);
+    let b = sent(&mut checker, 1, 2);
+    checker.record_outcome(a[0], Outcome::Confirmed { offset: 0 });
+    checker.record_outcome(a[1], Outcome::Confirmed { offset: 1 });
+    checker.record_outcome(b[0], Outcome::Unknown);
+    checker.record_outcome(b[1], Outcome::Confirmed { offset: 2 });
+    for (key, offset) in [(a[1], 1), (a[0], 0), (b[1], 2)] {
+        checker.record_delivery(0, seen(key, offset, 1, 1));
+    }
+    for (key, offset) in [(a[0], 0), (b[1], 2), (a[1], 1), (b[0], 3)] {
+        checker.record_delivery(1, seen(key, offset, 1, 2));
+        checker.record_stored(key, offset);
+    }
+    assert_eq!(checker.finish(false).1, Violations::default());
+}
+
+#[test]
+fn refused_message_that_appears_is_a_phantom_and_an_unknown_one_is_not() {
+    let mut checker = Checker::new(1, &[true]);
+    let keys = sent(&mut checker, 0, 2);
+    checker.record_outcome(keys[0], Outcome::Refused);
+    checker.record_outcome(keys[1], Outcome::Unknown);
+    checker.record_delivery(0, seen(keys[0], 0, 1, 1));
+    checker.record_delivery(0, seen(keys[1], 1, 1, 1));
+    let (counts, violations) = checker.finish(false);
+    assert_eq!(violations, Violations { phantom: 1, ..Violations::default() });
+    assert_eq!((counts.refused, counts.unknown), (1, 1));
+}
+
+#[test]
+fn unsent_message_is_corrupt() {
+    let (mut checker, _) = three_confirmed();
+    checker.record_delivery(0, seen(MessageId { publisher: 9, sequence: 0 }, 0, 1, 1));
+    checker.record_stored(MessageId { publisher: 0, sequence: 99 }, 0);
+    checker.record_corruption();
+    assert_eq!(checker.violations().corrupt, 3);
+}

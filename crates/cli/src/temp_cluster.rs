@@ -1,0 +1,72 @@
+//! A temporary cluster for `bench` and `prove`: child processes of this binary, in a temporary directory.
+
+use crate::failure::Failure;
+use quorate_processes::{ClusterSpec, LocalCluster, Ports};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// A cluster forms in a second or two, but a busy machine needs longer.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time for the nodes to stop. It is short, because their data is about to be deleted.
+const STOP_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// Node processes and their data directory. Dropping it kills the nodes and deletes the directory.
+pub(crate) struct TempCluster {
+    pub(crate) processes: LocalCluster,
+    directory: TempDir,
+    /// Time from the start of the first process until the last node was ready.
+    pub(crate) startup_time: Duration,
+}
+
+impl TempCluster {
+    /// Starts `nodes` nodes on free ports and waits until they are ready.
+    ///
+    /// The data directory is created in `parent`, or in the system's temporary directory.
+    pub(crate) async fn start(
+        nodes: u16,
+        parent: Option<&Path>,
+        arguments: &[&str],
+    ) -> Result<Self, Failure> {
+        let mut builder = tempfile::Builder::new();
+        builder.prefix("quorate-throwaway-");
+        let parent_directory = parent.map_or_else(std::env::temp_dir, Path::to_owned);
+        let directory = builder
+            .tempdir_in(&parent_directory)
+            .map_err(|source| Failure::Directory { path: parent_directory, source })?;
+        let spec = ClusterSpec {
+            binary: current_binary()?,
+            directory: directory.path().to_owned(),
+            ports: Ports::free(nodes)?,
+            arguments: arguments.iter().map(|&a| a.to_owned()).collect(),
+        };
+        let mut processes = LocalCluster::new(&spec);
+        processes.start_all()?;
+        let mut startup_time = Duration::ZERO;
+        let ready =
+            processes.wait_ready(READY_TIMEOUT, |_, took| startup_time = startup_time.max(took)).await;
+        let mut cluster = Self { processes, directory, startup_time };
+        if let Err(error) = ready {
+            // Keep the directory, because the error refers to a log file in it.
+            cluster.directory.disable_cleanup(true);
+            return Err(error.into());
+        }
+        Ok(cluster)
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Stops the nodes and deletes the directory. With `keep`, keeps the directory and returns its path.
+    pub(crate) async fn stop(mut self, keep: bool) -> Result<Option<PathBuf>, Failure> {
+        self.processes.stop_all(STOP_TIMEOUT).await?;
+        Ok(keep.then(|| self.directory.keep()))
+    }
+}
+
+/// Returns the path of the running binary, for starting child processes.
+pub(crate) fn current_binary() -> Result<PathBuf, Failure> {
+    std::env::current_exe().map_err(|source| Failure::Runtime { source })
+}

@@ -1,0 +1,74 @@
+//! Signals stop a command whose output is read slowly, or not at all.
+
+use crate::dev::Dev;
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{BufRead, BufReader, Lines};
+use std::process::{Child, ChildStdout, Stdio};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const MESSAGES: usize = 400;
+/// Large enough that a pipe holds only a few messages, and small enough that the client prefetches many.
+const MESSAGE_BYTES: usize = 8 << 10;
+/// The time that a slow reader needs for one message.
+const READ_TIME: Duration = Duration::from_millis(20);
+
+fn dev_with_backlog() -> Dev {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("subscription create packing orders");
+    let lines = ("x".repeat(MESSAGE_BYTES) + "\n").repeat(MESSAGES);
+    dev.run(&format!("publish orders --lines --file {}", crate::write_file(dev.dir(), "lines", &lines)));
+    dev
+}
+
+/// Starts a command and reads its first line, which shows that the command is handling signals.
+fn start(dev: &Dev, line: &str) -> (Child, Lines<BufReader<ChildStdout>>) {
+    let mut child = dev.command(line).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    lines.next().unwrap().unwrap();
+    (child, lines)
+}
+
+#[tokio::test]
+async fn first_signal_stops_consume_after_the_current_message() {
+    let dev = dev_with_backlog();
+    for (line, acks) in [("consume packing --raw --no-ack", false), ("consume packing --raw", true)] {
+        let (mut child, lines) = start(&dev, line);
+        let mut printed = 1;
+        for line in lines {
+            assert_eq!(line.unwrap().len(), MESSAGE_BYTES);
+            printed += 1;
+            if printed == 20 {
+                kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+            }
+            sleep(READ_TIME).await;
+        }
+        assert_eq!(child.wait().unwrap().code(), Some(0), "{line}");
+        assert!(printed < 80, "{line} printed {printed} messages");
+        let described = dev.run("subscription describe packing --output json");
+        let acked = if acks { printed } else { 0 };
+        assert!(described.contains(&format!("\"acked\":{acked},")), "{printed} printed: {described}");
+    }
+}
+
+#[tokio::test]
+async fn second_signal_exits_while_a_write_is_blocked() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("subscription create large files");
+    // The write of this message cannot finish, because the test reads only its first line.
+    let content = format!("first line\n{}", "x".repeat(900 << 10));
+    dev.run(&format!("publish files --file {}", crate::write_file(dev.dir(), "large", &content)));
+    for line in ["consume large --raw --no-ack", "consume large --raw"] {
+        let (mut child, _unread) = start(&dev, line);
+        let interrupt = async {
+            while child.try_wait().unwrap().is_none() {
+                kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+                sleep(READ_TIME).await;
+            }
+        };
+        if timeout(Duration::from_secs(20), interrupt).await.is_err() {
+            child.kill().unwrap();
+        }
+        assert_eq!(child.wait().unwrap().code(), Some(130), "{line}");
+    }
+}

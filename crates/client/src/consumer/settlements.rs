@@ -1,0 +1,289 @@
+//! Tracks a consumer's settlements (acks, nacks and so on). It queues them, merges consecutive positions into ranges,
+//! and matches the node's responses to the waiting callers.
+
+use crate::error::SettleError;
+use quorate_types::Refusal;
+use quorate_wire::v1;
+use std::collections::BTreeMap;
+use tokio::sync::oneshot;
+
+/// Maximum number of ranges in one `Settle` request, as defined by the protocol.
+const RANGES_MAX: usize = 10_000;
+
+/// The settlement of one message, until its result is known.
+#[derive(Debug)]
+pub(super) struct PendingSettlement {
+    pub(super) generation: u64,
+    pub(super) position: u64,
+    pub(super) attempt: u32,
+    pub(super) verdict: v1::Verdict,
+    /// Redelivery delay of a nack. `None`: the subscription's backoff.
+    pub(super) delay_ms: Option<u64>,
+    /// An earlier attempt had an unknown outcome, so the settlement may already be applied.
+    pub(super) retried: bool,
+    pub(super) result_sender: Option<oneshot::Sender<Result<(), SettleError>>>,
+}
+
+impl PendingSettlement {
+    fn complete(mut self, outcome: Result<(), SettleError>) {
+        if let Some(sender) = self.result_sender.take() {
+            // The caller may have dropped the future.
+            let _ = sender.send(outcome);
+        }
+    }
+
+    fn follows(&self, before: &Self) -> bool {
+        self.position == before.position.wrapping_add(1)
+// A range has one outcome. The client's own settlements must not make the application's settlements look stale.
+&& self.result_sender.is_some() == before.result_sender.is_some()
+            && (self.attempt, self.verdict, self.delay_ms, self.retried)
+                == (before.attempt, before.verdict, before.delay_ms, before.retried)
+    }
+}
+
+/// Settlements of consecutive positions that are sent as one range.
+type SettlementRange = Vec<PendingSettlement>;
+
+/// The queued and in-flight settlements of a consumer on one shard.
+#[derive(Debug, Default)]
+pub(super) struct SettlementQueue {
+    /// Generation of the current attachment. `None` while detached.
+    generation: Option<u64>,
+    waiting: Vec<PendingSettlement>,
+    in_flight: BTreeMap<u64, Vec<SettlementRange>>,
+    last_id: u64,
+    /// The consumer was closed: the task sends the remaining settlements and detaches.
+    pub(super) closed: bool,
+    /// The task has ended, so no more settlements can be sent.
+    finished: bool,
+}
+
+impl SettlementQueue {
+    /// Queues a settlement, or fails it immediately if its attachment has ended. Returns true if the queue was empty.
+    pub(super) fn push(&mut self, pending: PendingSettlement) -> bool {
+        if self.finished || Some(pending.generation) != self.generation {
+            pending.complete(Err(SettleError::Detached { sent: false }));
+            return false;
+        }
+        self.waiting.push(pending);
+        self.waiting.len() == 1
+    }
+
+    /// Starts a new attachment, which invalidates the leases of the previous one.
+    pub(super) fn attach(&mut self, generation: u64) {
+        self.detach();
+        self.generation = Some(generation);
+    }
+
+    /// Fails all settlements because the attachment has ended. Settlements that were sent may have been applied.
+    pub(super) fn detach(&mut self) {
+        self.generation = None;
+        for pending in self.waiting.drain(..) {
+            let sent = pending.retried;
+            pending.complete(Err(SettleError::Detached { sent }));
+        }
+        for pending in std::mem::take(&mut self.in_flight).into_values().flatten().flatten() {
+            pending.complete(Err(SettleError::Detached { sent: true }));
+        }
+    }
+
+    pub(super) fn finish(&mut self) {
+        self.detach();
+        self.finished = true;
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    pub(super) fn has_queued(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Turns the queued settlements into one request with as few ranges as possible, and marks them as in flight.
+    pub(super) fn take_request(&mut self) -> Option<v1::Settle> {
+        if self.waiting.is_empty() {
+            return None;
+        }
+        let mut waiting = std::mem::take(&mut self.waiting);
+        // Consumers mostly settle in order, so this is cheap. The sort is stable, so the first of two verdicts for one
+        // message wins.
+        waiting.sort_by_key(|p| p.position);
+        let mut ranges: Vec<SettlementRange> = Vec::new();
+        let mut rest = Vec::new();
+        for pending in waiting {
+            let full = ranges.len() >= RANGES_MAX;
+            match ranges.last_mut() {
+                Some(range) if range.last().is_some_and(|last| pending.follows(last)) => range.push(pending),
+                _ if full => rest.push(pending),
+                _ => ranges.push(vec![pending]),
+            }
+        }
+        self.waiting = rest;
+        let settlements = ranges.iter().filter_map(settlement_of).collect();
+        self.last_id += 1;
+        self.in_flight.insert(self.last_id, ranges);
+        Some(v1::Settle { id: self.last_id, settlements })
+    }
+
+    /// Completes a request with one result per range. Returns false if the response does not match a request.
+    pub(super) fn complete_request(&mut self, id: u64, results: &[v1::SettleResult]) -> bool {
+        let Some(ranges) = self.in_flight.remove(&id) else { return false };
+        let complete = ranges.len() == results.len();
+        let mut results = results.iter();
+        for range in ranges {
+            let outcome =
+                results.next().map_or(Err(SettleError::Detached { sent: true }), |r| outcome_of(&range, r));
+            range.into_iter().for_each(|p| p.complete(outcome.clone()));
+        }
+        complete
+    }
+
+    /// Fails all settlements of a request that the node refused.
+    pub(super) fn refuse(&mut self, id: u64, refusal: &Refusal) {
+        for pending in self.in_flight.remove(&id).into_iter().flatten().flatten() {
+            pending.complete(Err(SettleError::Refused(refusal.clone())));
+        }
+    }
+
+    /// Queues the settlements of a request again, because its outcome is unknown.
+    pub(super) fn retry(&mut self, id: u64) {
+        for mut pending in self.in_flight.remove(&id).into_iter().flatten().flatten() {
+            pending.retried = true;
+            self.waiting.push(pending);
+        }
+    }
+}
+
+fn settlement_of(range: &SettlementRange) -> Option<v1::Settlement> {
+    let (first, last) = (range.first()?, range.last()?);
+    Some(v1::Settlement {
+        first: first.position,
+        last: last.position,
+        attempt: first.attempt,
+        verdict: first.verdict.into(),
+        delay_ms: first.delay_ms,
+    })
+}
+
+fn outcome_of(range: &SettlementRange, result: &v1::SettleResult) -> Result<(), SettleError> {
+    match result.stale {
+        0 => Ok(()),
+        // The first attempt may have succeeded, in which case the retry finds no lease.
+        _ if range.iter().any(|p| p.retried) => Err(SettleError::Detached { sent: true }),
+        stale => Err(SettleError::Stale { count: range.len() as u64, stale }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use v1::Verdict::{Ack, Nack};
+
+    type ResultReceiver = oneshot::Receiver<Result<(), SettleError>>;
+
+    fn settle_one(
+        queue: &mut SettlementQueue,
+        position: u64,
+        attempt: u32,
+        verdict: v1::Verdict,
+    ) -> ResultReceiver {
+        settle_with_delay(queue, position, attempt, verdict, None)
+    }
+
+    fn settle_with_delay(
+        queue: &mut SettlementQueue,
+        position: u64,
+        attempt: u32,
+        verdict: v1::Verdict,
+        delay_ms: Option<u64>,
+    ) -> ResultReceiver {
+        let (result_sender, settled) = oneshot::channel();
+        let pending = PendingSettlement {
+            generation: 1,
+            position,
+            attempt,
+            verdict,
+            delay_ms,
+            retried: false,
+            result_sender: Some(result_sender),
+        };
+        queue.push(pending);
+        settled
+    }
+
+    fn attached() -> SettlementQueue {
+        let mut queue = SettlementQueue::default();
+        queue.attach(1);
+        queue
+    }
+
+    fn ranges(settle: &v1::Settle) -> Vec<(u64, u64, u32, i32)> {
+        settle.settlements.iter().map(|s| (s.first, s.last, s.attempt, s.verdict)).collect()
+    }
+
+    #[test]
+    fn settlements_with_same_verdict_and_attempt_are_merged() {
+        let mut queue = attached();
+        let mut receivers = Vec::new();
+        for (position, attempt, verdict) in
+            [(3, 1, Ack), (1, 1, Ack), (2, 1, Ack), (4, 2, Ack), (5, 2, Ack), (6, 2, Nack), (9, 2, Nack)]
+        {
+            receivers.push(settle_one(&mut queue, position, attempt, verdict));
+        }
+        let settle = queue.take_request().unwrap();
+        let (ack, nack) = (Ack as i32, Nack as i32);
+        assert_eq!(ranges(&settle), [(1, 3, 1, ack), (4, 5, 2, ack), (6, 6, 2, nack), (9, 9, 2, nack)]);
+        assert!(queue.take_request().is_none());
+    }
+
+    #[test]
+    fn nacks_with_same_delay_are_merged() {
+        let mut queue = attached();
+        let delays = [None, None, Some(0), Some(5), Some(5)];
+        let receivers: Vec<_> =
+            (0..).zip(delays).map(|(at, delay)| settle_with_delay(&mut queue, at, 1, Nack, delay)).collect();
+        let settle = queue.take_request().unwrap();
+        let ranges = settle.settlements.iter().map(|s| (s.first, s.last, s.delay_ms));
+        assert_eq!(ranges.collect::<Vec<_>>(), [(0, 1, None), (2, 2, Some(0)), (3, 4, Some(5))]);
+        drop(receivers);
+    }
+
+    #[test]
+    fn stale_result_affects_only_its_range() {
+        let mut queue = attached();
+        let mut receivers: Vec<_> =
+            [1, 2, 7].into_iter().map(|p| settle_one(&mut queue, p, 1, Ack)).collect();
+        let id = queue.take_request().unwrap().id;
+        let results = [v1::SettleResult { settled: 2, stale: 0 }, v1::SettleResult { settled: 0, stale: 1 }];
+        assert!(queue.complete_request(id, &results));
+        let outcomes: Vec<_> = receivers.iter_mut().map(|t| t.try_recv().unwrap()).collect();
+        assert_eq!(outcomes, [Ok(()), Ok(()), Err(SettleError::Stale { count: 1, stale: 1 })]);
+        assert!(!queue.complete_request(id, &results), "answered twice");
+    }
+
+    #[test]
+    fn stale_result_after_retry_is_reported_as_unknown() {
+        let mut queue = attached();
+        let mut receiver = settle_one(&mut queue, 1, 1, Ack);
+        let id = queue.take_request().unwrap().id;
+        queue.retry(id);
+        let id = queue.take_request().unwrap().id;
+        queue.complete_request(id, &[v1::SettleResult { settled: 0, stale: 1 }]);
+        assert_eq!(receiver.try_recv().unwrap(), Err(SettleError::Detached { sent: true }));
+    }
+
+    #[test]
+    fn new_attachment_fails_earlier_settlements() {
+        let mut queue = attached();
+        let mut sent = settle_one(&mut queue, 1, 1, Ack);
+        queue.take_request().unwrap();
+        let mut unsent = settle_one(&mut queue, 2, 1, Ack);
+        queue.attach(2);
+        assert_eq!(sent.try_recv().unwrap(), Err(SettleError::Detached { sent: true }));
+        assert_eq!(unsent.try_recv().unwrap(), Err(SettleError::Detached { sent: false }));
+        let mut late = settle_one(&mut queue, 3, 1, Ack);
+        assert_eq!(late.try_recv().unwrap(), Err(SettleError::Detached { sent: false }));
+        assert!(queue.take_request().is_none());
+    }
+}

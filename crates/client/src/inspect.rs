@@ -1,0 +1,197 @@
+//! Inspects messages without consuming them: [`Client::peek`] lists a subscription's unsettled messages, and
+//! [`Client::trace`] finds one message in all subscriptions.
+
+use crate::client::Client;
+use crate::error::CallError;
+use crate::reader::{StoredMessage, client_of, decode_run};
+use quorate_types::{Millis, NodeId};
+use quorate_wire::v1;
+
+/// Selects the messages that [`Client::peek`] returns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeekOptions {
+    /// The position to start at.
+    pub position: u64,
+    /// Maximum number of messages: 1 to 1,000; 0 means 100.
+    pub limit: u32,
+    /// Return only messages in these states. Empty: all states except `Dead`, which cannot be combined with others.
+    pub states: Vec<v1::PeekState>,
+    /// Wait until the replica has applied everything that was confirmed before the call.
+    pub linearizable: bool,
+}
+
+/// One page of unsettled messages from [`Client::peek`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeekPage {
+    /// The messages, in position order.
+    pub messages: Vec<PeekedMessage>,
+    /// The position of the next page. `None` if there are no more messages.
+    pub next_position: Option<u64>,
+}
+
+/// An unsettled message of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeekedMessage {
+    /// Position in the subscription. For a dead letter, its dead-letter number.
+    pub position: u64,
+    /// The topic that the message belongs to.
+    pub topic: String,
+    /// Number of delivery attempts, including the current one if the message is leased.
+    pub attempts: u32,
+    /// The delivery state of the message.
+    pub state: PeekedState,
+    /// The message, with its offset and timestamp.
+    pub stored: StoredMessage,
+}
+
+/// The delivery state of an unsettled message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeekedState {
+    /// Waiting for a consumer with credit.
+    Ready,
+    /// Leased to a consumer.
+    Leased {
+        /// Cluster-wide ID of the consumer.
+        consumer: String,
+        /// The node that the consumer is attached to, if known.
+        node: Option<NodeId>,
+        /// When the lease expires.
+        until: Millis,
+    },
+    /// Waiting for its scheduled time or for the end of a backoff.
+    Delayed {
+        /// When the message becomes ready.
+        until: Millis,
+    },
+    /// A dead letter, which can be redriven or discarded.
+    Dead {
+        /// Why the message was dead-lettered: `rejected`, `max_attempts`, `expired` or `backlog_full`.
+        reason: String,
+        /// When the message was dead-lettered.
+        dead_lettered_at: Millis,
+        /// When the dead letter is dropped.
+        until: Millis,
+    },
+    /// A state that this version of the client does not know.
+    Unknown,
+}
+
+/// The result of [`Client::trace`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MessageTrace {
+    /// The message. `None` if it is no longer retained, which implies that all subscriptions have settled it.
+    pub message: Option<StoredMessage>,
+    /// ID of the Raft group that stores the message. 0 if the message is no longer retained.
+    pub group: u64,
+    /// Index of the log entry that contains the message. 0 if the message is no longer retained.
+    pub index: u64,
+    /// Subscriptions that are bound to the topic or that have or had the message, sorted by name.
+    pub routes: Vec<TraceRoute>,
+    /// Start of the responding node's settlement history, in log time. Earlier settlements may be missing.
+    pub history_since: Millis,
+}
+
+/// The state of a traced message in one subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TraceRoute {
+    /// Name of the subscription.
+    pub subscription: String,
+    /// The subscription's current filters that match the message.
+    pub filters: Vec<String>,
+    /// Summary of the message's state in this subscription.
+    pub outcome: v1::TraceOutcome,
+    /// Position, attempts and state of each unsettled copy of the message.
+    pub statuses: Vec<(u64, u32, PeekedState)>,
+    /// The subscription is backfilling from the topic and has yet to reach the message, possibly for a second time.
+    pub backfill_pending: bool,
+    /// How the message left the subscription, oldest first. Limited to the history that the node retains.
+    pub history: Vec<v1::FinishRecord>,
+}
+
+impl Client {
+    /// Lists the unsettled messages of a subscription without leasing them. Each shard has its own positions, so select
+    /// one with [`Client::on_shard`] if the namespace has several.
+    ///
+    /// # Errors
+    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn peek(&self, subscription: &str, options: PeekOptions) -> Result<PeekPage, CallError> {
+        let request = v1::PeekRequest {
+            namespace: self.namespace_name(),
+            subscription: subscription.to_owned(),
+            position: options.position,
+            limit: options.limit,
+            states: options.states.iter().map(|state| (*state).into()).collect(),
+            linearizable: options.linearizable,
+            shard: self.shard,
+        };
+        let response = self.call(request, async |channel, r| client_of(channel).peek(r).await).await.result?;
+        let mut messages = Vec::new();
+        for peeked in response.runs {
+            let (status, run) = (peeked.status.unwrap_or_default(), peeked.run.unwrap_or_default());
+            let (topic, state) = (run.topic.clone(), state_of(&status));
+            for (position, stored) in (status.position..).zip(decode_run(self.shard, run)) {
+                let stored = stored.map_err(CallError::Refused)?;
+                let (topic, state) = (topic.clone(), state.clone());
+                messages.push(PeekedMessage { position, topic, attempts: status.attempts, state, stored });
+            }
+        }
+        Ok(PeekPage { messages, next_position: response.next_position })
+    }
+
+    /// Returns the state of one message in every subscription. For a settled message, it includes the outcome if the
+    /// node's history still has it. If the topic is spread by key, select the message's shard with
+    /// [`Client::on_shard`].
+    ///
+    /// # Errors
+    /// [`CallError`]: `TOPIC_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, or no answer.
+    pub async fn trace(
+        &self,
+        topic: &str,
+        offset: u64,
+        linearizable: bool,
+    ) -> Result<MessageTrace, CallError> {
+        let request = v1::TraceRequest {
+            namespace: self.namespace_name(),
+            topic: topic.to_owned(),
+            offset,
+            linearizable,
+            shard: self.shard,
+        };
+        let response =
+            self.call(request, async |channel, r| client_of(channel).trace(r).await).await.result?;
+        let message = response.run.and_then(|run| decode_run(self.shard, run).next()).transpose();
+        let route = |route: v1::TraceRoute| TraceRoute {
+            outcome: route.outcome(),
+            statuses: route.statuses.iter().map(|p| (p.position, p.attempts, state_of(p))).collect(),
+            subscription: route.subscription,
+            filters: route.filters,
+            backfill_pending: route.backfill_pending,
+            history: route.history,
+        };
+        Ok(MessageTrace {
+            message: message.map_err(CallError::Refused)?,
+            group: response.group,
+            index: response.index,
+            history_since: Millis::new(response.history_since_ms),
+            routes: response.routes.into_iter().map(route).collect(),
+        })
+    }
+}
+
+fn state_of(status: &v1::MessageStatus) -> PeekedState {
+    let until = Millis::new(status.until_ms);
+    match status.state() {
+        v1::PeekState::Ready => PeekedState::Ready,
+        v1::PeekState::Leased => {
+            let node = Some(status.node).filter(|node| *node > 0).map(NodeId::new);
+            PeekedState::Leased { consumer: status.consumer.clone(), node, until }
+        }
+        v1::PeekState::Delayed => PeekedState::Delayed { until },
+        v1::PeekState::Dead => PeekedState::Dead {
+            reason: status.reason.clone(),
+            dead_lettered_at: Millis::new(status.dead_lettered_at_ms),
+            until,
+        },
+        v1::PeekState::Unspecified => PeekedState::Unknown,
+    }
+}

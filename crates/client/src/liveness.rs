@@ -1,0 +1,66 @@
+//! Detects a hung node.
+//!
+//! The connections of a stopped process stay open, and HTTP/2 keep-alive takes ten seconds to notice. So when a
+//! response is overdue, the client sends a health check. It uses a separate connection, so that it does not queue
+//! behind other data. A node that is merely slow, has no leader, or is at its connection limit passes the check.
+
+use crate::nodes::{HealthCheck, Nodes};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// How long a response can be overdue before the client sends a health check.
+const SILENCE_MAX: Duration = Duration::from_millis(300);
+
+/// Monitors the node of one stream.
+pub(crate) struct LivenessProbe {
+    nodes: Arc<Nodes>,
+    address: String,
+    /// Timeout of a health check, and the interval between checks.
+    check_timeout: Duration,
+    /// When the next health check is due.
+    next_check: Instant,
+    timer: Pin<Box<Sleep>>,
+    check: Option<HealthCheck>,
+}
+
+impl LivenessProbe {
+    pub(crate) fn new(nodes: Arc<Nodes>, address: String, check_timeout: Duration) -> Self {
+        let next_check = Instant::now() + SILENCE_MAX;
+        Self {
+            nodes,
+            address,
+            check_timeout,
+            next_check,
+            timer: Box::pin(sleep_until(next_check)),
+            check: None,
+        }
+    }
+
+    /// Restarts the timer. Called when the node has responded, or when no response is outstanding.
+    pub(crate) fn reset(&mut self, now: Instant) {
+        self.next_check = now + SILENCE_MAX;
+        self.check = None;
+    }
+
+    /// Resolves when the node has been silent and fails a health check. Cancel safe.
+    pub(crate) async fn wait_for_hang(&mut self) {
+        loop {
+            if let Some(check) = &mut self.check {
+                if !check.await {
+                    return;
+                }
+                self.check = None;
+                self.next_check = Instant::now() + self.check_timeout;
+            }
+            if self.timer.deadline() < self.next_check {
+                self.timer.as_mut().reset(self.next_check);
+            }
+            self.timer.as_mut().await;
+            if self.timer.deadline() >= self.next_check {
+                self.check = Some(self.nodes.check_health(&self.address, self.check_timeout));
+            }
+        }
+    }
+}

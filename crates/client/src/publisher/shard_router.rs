@@ -1,0 +1,98 @@
+//! Routes a publisher's messages to one [`ShardPublisher`] per shard.
+
+use super::queue::Queue;
+use super::shard_publisher::{ShardPublisher, Window};
+use crate::client::Client;
+use crate::error::{CallError, PublishError};
+use crate::options::PublisherOptions;
+use quorate_types::{Shards, simulation};
+use quorate_wire::v1;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+/// The per-shard publishers of one `Publisher`. Each starts with its first message, and all share one window.
+#[derive(Debug)]
+pub(super) struct ShardRouter {
+    client: Client,
+    options: PublisherOptions,
+    window: Arc<Window>,
+    /// Used if the namespace has one shard, or the client has selected one.
+    single: OnceLock<ShardPublisher>,
+    by_shard: Mutex<BTreeMap<u32, ShardPublisher>>,
+    /// Round-robin counter for messages that can be stored on any shard.
+    next_shard: AtomicU32,
+}
+
+impl ShardRouter {
+    pub(super) fn new(client: Client, options: PublisherOptions) -> Self {
+        let window = Arc::new(Window::new(&options));
+        let (single, by_shard, next_shard) = (OnceLock::new(), Mutex::default(), AtomicU32::new(0));
+        let this = Self { client, options, window, single, by_shard, next_shard };
+        this.single_shard();
+        this
+    }
+
+    /// Resolves when all messages that were queued before this call have a result.
+    pub(super) fn flush(&self) -> impl Future<Output = ()> + use<> {
+        let by_shard = self.by_shard.lock().unwrap_or_else(PoisonError::into_inner);
+        let each: Vec<_> =
+            self.single.get().into_iter().chain(by_shard.values()).map(ShardPublisher::flush).collect();
+        async move {
+            for flush in each {
+                flush.await;
+            }
+        }
+    }
+
+    /// Returns the single shard publisher if only one shard is known to be in use, starting it if necessary.
+    fn single_shard(&self) -> Option<&ShardPublisher> {
+        let is_single = self.client.shard().is_some() || self.client.cached_shards() == Some(Shards::ONE);
+        is_single.then(|| self.single.get_or_init(|| self.spawn(self.client.clone())))
+    }
+
+    fn spawn(&self, client: Client) -> ShardPublisher {
+        let queue = Queue::new(self.options.mandatory);
+        ShardPublisher::spawn(client, self.options.clone(), Arc::clone(&self.window), queue, None)
+    }
+
+    /// Returns the publisher for `shard`, or for the next shard in round-robin order.
+    pub(super) async fn publisher_for(&self, shard: Option<u32>) -> Result<ShardPublisher, PublishError> {
+        if let Some(single) = self.single_shard() {
+            return Ok(single.clone());
+        }
+        let shards = self.client.get_or_fetch_shards().await.map_err(layout_error)?;
+        if let Some(single) = self.single_shard() {
+            return Ok(single.clone());
+        }
+        let next_shard = || self.next_shard.fetch_add(1, Ordering::Relaxed) % shards.count();
+        let shard = match shard {
+            Some(shard) if !simulation::bug_enabled("ignore the key when choosing a shard") => shard,
+            _ => next_shard(),
+        };
+        let mut by_shard = self.by_shard.lock().unwrap_or_else(PoisonError::into_inner);
+        let publisher = by_shard.entry(shard).or_insert_with(|| self.spawn(self.client.on_shard(shard)));
+        Ok(publisher.clone())
+    }
+
+    /// Returns the shard that a message belongs on, or `None` if any shard will do.
+    pub(super) async fn shard_of(
+        &self,
+        topic: &str,
+        message: &v1::Message,
+    ) -> Result<Option<u32>, PublishError> {
+        if self.single_shard().is_some() {
+            return Ok(None);
+        }
+        let shard = self.client.shard_of_message(topic, &message.key, &message.message_id);
+        shard.await.map_err(layout_error)
+    }
+}
+
+/// Converts an error from fetching the namespace's layout. The message was not sent.
+fn layout_error(error: CallError) -> PublishError {
+    match error {
+        CallError::Refused(refusal) => PublishError::Refused(refusal),
+        CallError::TimedOut { after, last, .. } => PublishError::NotSent { after, last: Some(last) },
+    }
+}

@@ -1,0 +1,213 @@
+//! The leader's side of an append stream: a long-lived gRPC stream that pipelines entries to one follower.
+
+use super::client::{RpcError, malformed_response, status_error, timeout_error, unreachable};
+use crate::codec::{self, AppendRequest, AppendResponse};
+use crate::replica::Replica;
+use crate::type_config::log_id;
+use futures::{Stream, StreamExt, stream};
+use openraft::AnyError;
+use openraft::error::RPCError;
+use quorate_types::simulation;
+use quorate_wire::peer::Frame;
+use quorate_wire::{PEER_BYTES_MAX, VectoredMessage, vectored_body};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+use tonic::transport::Channel;
+
+/// Requests queued between openraft and the connection: one being written and one waiting.
+const FRAMES_MAX: usize = 2;
+
+/// The gRPC path of the streaming append method.
+const STREAM_APPEND: &str = "/quorate.peer.v1.Raft/StreamAppend";
+
+/// An append that carries only a commit index is delayed by up to this long, so that it can be sent with the next
+/// entries. This halves the requests for a publisher that waits for each confirm. Longer than a confirm takes. Applies
+/// only to shards without consumers.
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
+
+/// The destination and settings of an append stream.
+pub(super) struct AppendTarget {
+    pub(super) channel: Channel,
+    /// The template for each request: link and group, without data.
+    pub(super) frame: Frame,
+    pub(super) replica: Arc<Replica>,
+    /// How long a request may remain unanswered. An idle stream has no timeout. openraft has no timeout of its own
+    /// here, so a lost response would stop replication forever.
+    pub(super) request_timeout: Duration,
+}
+
+/// An open append stream, which sends openraft's requests and yields the follower's responses.
+///
+/// Only the task that polls for responses takes requests from `input`. In openraft (0.10.0-alpha.37) an abandoned
+/// stream and its successor draw requests from the same state. The connection notices the end of a stream later than
+/// openraft does. If it polled `input` itself, the old stream could take and lose a request meant for the new one.
+pub(super) struct AppendStream<S> {
+    target: AppendTarget,
+    input: S,
+    /// `None` when there is nothing more to send.
+    frames: Option<mpsc::Sender<VectoredMessage<Frame>>>,
+    responses: Streaming<Frame>,
+    unanswered: u64,
+    /// When the oldest unanswered request times out.
+    deadline: Instant,
+    /// Index of the last entry in the leader's log.
+    appended: watch::Receiver<u64>,
+    /// Index of the last entry sent, and the time until which the next request waits for newer entries.
+    commit_delay: Option<(u64, Instant)>,
+}
+
+impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
+    /// Opens a stream with its first request.
+    pub(super) async fn open(
+        mut target: AppendTarget,
+        first: AppendRequest,
+        input: S,
+    ) -> Result<Self, RpcError> {
+        if is_stuck_at_purged_entries(&first, &target.replica) {
+            return Err(purged_error());
+        }
+        let (frames, queue) = mpsc::channel(FRAMES_MAX);
+        // Cannot fail: the channel is empty.
+        let _ = frames.try_send(target.frame(&first));
+        let queue = ReceiverStream::new(queue);
+        let open = vectored_body::stream(&mut target.channel, STREAM_APPEND, queue, PEER_BYTES_MAX);
+        let responses = match timeout(target.request_timeout, open).await {
+            Ok(Ok(responses)) => responses,
+            Ok(Err(status)) => return Err(status_error(status)),
+            Err(_) => return Err(timeout_error("opening an append stream")),
+        };
+        let deadline = Instant::now() + target.request_timeout;
+        let appended = target.replica.appended();
+        let commit_delay = None;
+        Ok(Self {
+            target,
+            input,
+            frames: Some(frames),
+            responses,
+            unanswered: 1,
+            deadline,
+            appended,
+            commit_delay,
+        })
+    }
+
+    /// Returns the responses, until the stream fails or both sides have finished.
+    pub(super) fn responses(self) -> impl Stream<Item = Result<AppendResponse, RpcError>> + Send {
+        stream::unfold(Some(self), |open| async move {
+            let mut open = open?;
+            let response = open.next().await?;
+            // openraft stops polling after an error.
+            let open = response.is_ok().then_some(open);
+            Some((response, open))
+        })
+    }
+
+    async fn next(&mut self) -> Option<Result<AppendResponse, RpcError>> {
+        let confirm_early_bug = simulation::bug_enabled("confirm before commit");
+        loop {
+            let (frames, input) = (self.frames.clone(), &mut self.input);
+            let (commit_delay, appended) =
+                (self.commit_delay.filter(|_| self.target.replica.can_delay_commit()), &mut self.appended);
+            let request = async move {
+                wait_for_new_entries(commit_delay, appended).await;
+                let permit = frames?.reserve_owned().await.ok()?;
+                Some((permit, input.next().await?))
+            };
+            tokio::select! {
+                biased;
+                response = self.responses.message() => {
+                    let response = match response {
+                        Ok(Some(frame)) => codec::decode_append_response(frame.data).map_err(malformed_response),
+                        Ok(None) => return None,
+                        Err(status) => Err(status_error(status)),
+                    };
+                    self.unanswered = self.unanswered.saturating_sub(1);
+                    self.deadline = Instant::now() + self.target.request_timeout;
+                    if !confirm_early_bug || response.is_err() {
+                        return Some(response);
+                    }
+                }
+                () = sleep_until(self.deadline), if self.unanswered > 0 => return Some(Err(timeout_error("an append"))),
+                request = request, if self.frames.is_some() => {
+                    let Some((permit, request)) = request else {
+                        self.frames = None;
+                        continue;
+                    };
+                    if is_stuck_at_purged_entries(&request, &self.target.replica) {
+                        return Some(Err(purged_error()));
+                    }
+                    permit.send(self.target.frame(&request));
+                    if let Some(last) = request.entries.last() {
+                        self.commit_delay = Some((log_id(&last.log_id).index, Instant::now() + COMMIT_DELAY_MAX));
+                    }
+                    if self.unanswered == 0 {
+                        self.deadline = Instant::now() + self.target.request_timeout;
+                    }
+                    self.unanswered += 1;
+                    if confirm_early_bug {
+                        return Some(Ok(Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id))));
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Waits until the log has entries after the last one sent, or until the delay has expired.
+async fn wait_for_new_entries(commit_delay: Option<(u64, Instant)>, appended: &mut watch::Receiver<u64>) {
+    let Some((sent, until)) = commit_delay else { return };
+    // The sender belongs to the replica, which outlives the stream.
+    drop(timeout_at(until, appended.wait_for(|last| *last > sent)).await);
+}
+
+impl AppendTarget {
+    fn frame(&self, request: &AppendRequest) -> VectoredMessage<Frame> {
+        self.frame.clone().with_data(codec::encode_append(request).into())
+    }
+}
+
+fn purged_error() -> RpcError {
+    simulation::reached("replication of purged entries stopped");
+    let text = "the entries to send were purged: the peer needs a snapshot";
+    RPCError::Unreachable(unreachable(&AnyError::error(text)))
+}
+
+/// Returns whether a request is empty because the entries that the follower needs next were purged.
+///
+/// openraft (0.10.0-alpha.37) stops protecting the entries in flight to a peer after any error, even one from an
+/// earlier attempt. The log may then be purged while the current stream continues. That stream would send empty
+/// requests forever and ignore new instructions from openraft. Failing the stream makes openraft start over.
+fn is_stuck_at_purged_entries(request: &AppendRequest, replica: &Replica) -> bool {
+    let purged = replica.storage().purged().map_or(0, |id| id.index + 1);
+    let next = request.prev_log_id.as_ref().map_or(0, |id| log_id(id).index + 1);
+    request.entries.is_empty() && next < purged
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_notification_waits_for_new_entries_until_the_deadline() {
+        let (log, mut appended) = watch::channel(7);
+        let begun = Instant::now();
+        wait_for_new_entries(None, &mut appended).await;
+        wait_for_new_entries(Some((6, begun + COMMIT_DELAY_MAX)), &mut appended).await;
+        assert_eq!(begun.elapsed(), Duration::ZERO, "no wait without a delay, or if newer entries exist");
+        let commit_delay = wait_for_new_entries(Some((7, begun + COMMIT_DELAY_MAX)), &mut appended);
+        let more = async {
+            tokio::time::sleep(COMMIT_DELAY_MAX / 2).await;
+            log.send_replace(8);
+        };
+        tokio::join!(commit_delay, more);
+        assert_eq!(begun.elapsed(), COMMIT_DELAY_MAX / 2, "a new entry ends the wait");
+        wait_for_new_entries(Some((8, begun + COMMIT_DELAY_MAX)), &mut appended).await;
+        assert_eq!(begun.elapsed(), COMMIT_DELAY_MAX, "without new entries the wait ends at the deadline");
+        wait_for_new_entries(Some((8, begun + COMMIT_DELAY_MAX)), &mut appended).await;
+        assert_eq!(begun.elapsed(), COMMIT_DELAY_MAX, "no wait after the deadline");
+    }
+}

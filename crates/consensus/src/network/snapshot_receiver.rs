@@ -1,0 +1,293 @@
+//! Receives a snapshot from a peer.
+//!
+//! The receiver first lists the blocks that it already holds, so that the sender can skip them. Blocks are written to
+//! storage as they arrive, and rows are buffered in memory. The snapshot is installed when the end frame arrives.
+
+use crate::codec::{self, DecodeError};
+use crate::registry::RegistryState;
+use crate::replica::{BlockDropGuard, Image, Replica};
+use crate::type_config::{Raft, SnapshotMeta, Vote, log_id};
+use quorate_storage::{GroupStorage, Row, StorageError};
+use quorate_types::LogId;
+use quorate_wire::peer::{
+    HeldBlock, HeldBlocks, SnapshotEnd, SnapshotFrame, SnapshotHeader, SnapshotReply, snapshot_frame,
+    snapshot_reply,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use thiserror::Error;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tonic::{Status, Streaming};
+
+/// Number of held blocks listed in one reply, which is then about 1 MiB.
+const HELD_BLOCKS_PER_REPLY: usize = 64 << 10;
+
+/// Bytes of received blocks between two syncs. With one sync per block, a busy leader would write faster than its
+/// follower can receive.
+const UNSYNCED_BYTES_MAX: usize = 32 << 20;
+
+/// Why receiving a snapshot failed.
+#[derive(Debug, Error)]
+pub(super) enum ReceiveError {
+    #[error("the snapshot's header cannot be decoded: {0}")]
+    Malformed(#[from] DecodeError),
+    #[error("the sender made no progress")]
+    Stalled,
+    #[error("the sender ended the transfer early")]
+    Ended,
+    #[error("the snapshot is incomplete: {0}")]
+    Incomplete(&'static str),
+    #[error("the snapshot is not newer than the state of this replica")]
+    Outdated,
+    #[error("a block cannot be stored: {0}")]
+    Storage(#[from] StorageError),
+    #[error("the replica is stopping")]
+    Stopped,
+    #[error("the stream failed: {0}")]
+    Stream(#[from] Status),
+}
+
+impl From<ReceiveError> for Status {
+    fn from(error: ReceiveError) -> Self {
+        match error {
+            ReceiveError::Stream(status) => status,
+            ReceiveError::Malformed(_) | ReceiveError::Incomplete(_) => {
+                Self::invalid_argument(error.to_string())
+            }
+            ReceiveError::Stalled
+            | ReceiveError::Ended
+            | ReceiveError::Outdated
+            | ReceiveError::Storage(_)
+            | ReceiveError::Stopped => Self::unavailable(error.to_string()),
+        }
+    }
+}
+
+type Replies = mpsc::Sender<Result<SnapshotReply, Status>>;
+
+/// The replica into which a snapshot is installed.
+pub(super) enum InstallTarget {
+    /// A running replica.
+    Running { raft: Raft, replica: Arc<Replica> },
+    /// A replica that cannot start, because its log has a damaged entry that the other members have purged.
+    Damaged { groups: Arc<RegistryState>, storage: GroupStorage },
+}
+
+impl InstallTarget {
+    fn storage(&self) -> &GroupStorage {
+        match self {
+            Self::Running { replica, .. } => replica.storage(),
+            Self::Damaged { storage, .. } => storage,
+        }
+    }
+
+    /// Prevents blocks from being released until the guard is dropped. A stopped replica releases none and needs no
+    /// guard.
+    fn prevent_block_drops(&self) -> Option<BlockDropGuard> {
+        match self {
+            Self::Running { replica, .. } => Some(replica.prevent_block_drops()),
+            Self::Damaged { .. } => None,
+        }
+    }
+
+    /// Returns index and checksum of the blocks that the sender can skip.
+    async fn stable_blocks(&self) -> Vec<(u64, u32)> {
+        match self {
+            Self::Running { replica, .. } => replica.stable_blocks(),
+            Self::Damaged { storage, .. } => {
+                let (applied, _) = storage.checkpoint_metadata().await;
+                storage.held_blocks(applied.map_or(0, |applied| applied.index))
+            }
+        }
+    }
+
+    /// Installs the snapshot and returns this replica's vote.
+    async fn install(
+        &self,
+        vote: Vote,
+        meta: SnapshotMeta,
+        rows: Vec<Row>,
+        live: Vec<u64>,
+    ) -> Result<Vote, ReceiveError> {
+        match self {
+            Self::Running { raft, .. } => {
+                commit_if_in_log(raft, vote, &meta).await?;
+                let snapshot = openraft::Snapshot { meta, snapshot: Arc::new(Image::received(rows, live)) };
+                let answer =
+                    raft.install_full_snapshot(vote, snapshot).await.map_err(|_| ReceiveError::Stopped)?;
+                Ok(answer.vote)
+            }
+            Self::Damaged { groups, storage } => {
+                let _no_start = groups.prevent_start(storage.id()).await.ok_or(ReceiveError::Stopped)?;
+                let last = meta.last_log_id.as_ref().map(log_id);
+                let last = last.ok_or(ReceiveError::Incomplete("it has no last log id"))?;
+                // An older snapshot would roll back committed entries. openraft makes this check for a running replica.
+                if storage.checkpoint_metadata().await.0.is_some_and(|applied| last.index <= applied.index) {
+                    return Err(ReceiveError::Outdated);
+                }
+                storage.install(codec::encode_snapshot_meta(&meta), last, rows, live).await?;
+                tracing::info!(group = %storage.id(), %last, "installed a snapshot to replace damaged entries");
+                storage.vote().map_or(Ok(vote), |own| Ok(codec::decode_vote(own.into())?))
+            }
+        }
+    }
+}
+
+/// Commits the last entry of a snapshot if this replica's log already has it. openraft then ignores the snapshot, and the replica
+/// applies its own log instead (Raft paper §7).
+///
+/// Installing that snapshot would move openraft's record of submitted entries backwards (0.10.0-alpha.37), and the entries after the
+/// snapshot would not be applied until another one arrives.
+async fn commit_if_in_log(raft: &Raft, vote: Vote, meta: &SnapshotMeta) -> Result<(), ReceiveError> {
+    if vote.is_committed() {
+        let last = meta.last_log_id;
+        let heartbeat =
+            codec::AppendRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+        // A conflict is the usual answer: the entry is missing, and the snapshot is needed.
+        raft.append_entries(heartbeat).await.map_err(|_| ReceiveError::Stopped)?;
+    }
+    Ok(())
+}
+
+/// Receives and installs one snapshot, and sends the result to `replies`.
+pub(super) async fn receive_snapshot(
+    target: InstallTarget,
+    header: SnapshotHeader,
+    frames: Streaming<SnapshotFrame>,
+    replies: Replies,
+    idle_timeout: Duration,
+) {
+    let result = receive_and_install(&target, header, frames, &replies, idle_timeout).await;
+    let last = match result {
+        Ok(vote) => Ok(reply(snapshot_reply::Reply::Installed(codec::encode_vote(&vote).into()))),
+        Err(error) => {
+            tracing::warn!(group = target.storage().id().get(), %error, "failed to receive a snapshot");
+            Err(error.into())
+        }
+    };
+    // The sender may have disconnected.
+    drop(replies.send(last).await);
+}
+
+fn reply(reply: snapshot_reply::Reply) -> SnapshotReply {
+    SnapshotReply { reply: Some(reply) }
+}
+
+async fn receive_and_install(
+    target: &InstallTarget,
+    header: SnapshotHeader,
+    mut frames: Streaming<SnapshotFrame>,
+    replies: &Replies,
+    idle_timeout: Duration,
+) -> Result<Vote, ReceiveError> {
+    let vote = codec::decode_vote(header.vote)?;
+    let meta = codec::decode_snapshot_meta(header.meta)?;
+    // The blocks reported as held must still exist when the snapshot is installed.
+    let _held = target.prevent_block_drops();
+    let storage = target.storage();
+    send_held_blocks(&target.stable_blocks().await, replies).await?;
+    let mut rows = Vec::new();
+    let (mut blocks, mut unsynced) = (0, 0);
+    let end = loop {
+        let frame = timeout(idle_timeout, frames.message()).await.map_err(|_| ReceiveError::Stalled)??;
+        match frame.and_then(|frame| frame.frame).ok_or(ReceiveError::Ended)? {
+            snapshot_frame::Frame::Rows(chunk) => {
+                rows.extend(
+                    chunk.rows.into_iter().map(|row| Row { key: row.key.into(), value: row.value.into() }),
+                );
+            }
+            snapshot_frame::Frame::Block(block) => {
+                let id = LogId { term: block.term, index: block.index };
+                unsynced += block.data.len();
+                storage.receive_block(id, block.data)?;
+                if unsynced >= UNSYNCED_BYTES_MAX {
+                    storage.sync().await?;
+                    unsynced = 0;
+                }
+                blocks += 1;
+            }
+            snapshot_frame::Frame::End(end) => break end,
+            snapshot_frame::Frame::Header(_) => return Err(ReceiveError::Incomplete("a second header")),
+        }
+    };
+    check_complete(storage, &end, rows.len() as u64, blocks)?;
+    target.install(vote, meta, rows, end.live).await
+}
+
+/// Checks that all rows and blocks that the sender counted have arrived, and that every live block is stored.
+fn check_complete(
+    storage: &GroupStorage,
+    end: &SnapshotEnd,
+    rows: u64,
+    blocks: u64,
+) -> Result<(), ReceiveError> {
+    if end.rows != rows {
+        return Err(ReceiveError::Incomplete("rows are missing"));
+    }
+    if end.blocks != blocks {
+        return Err(ReceiveError::Incomplete("blocks are missing"));
+    }
+    let held: BTreeSet<u64> = storage.held_blocks(u64::MAX).into_iter().map(|(index, _)| index).collect();
+    if end.live.iter().any(|index| !held.contains(index)) {
+        return Err(ReceiveError::Incomplete("a live block is not stored on this node"));
+    }
+    Ok(())
+}
+
+async fn send_held_blocks(held: &[(u64, u32)], replies: &Replies) -> Result<(), ReceiveError> {
+    let mut pages = held.chunks(HELD_BLOCKS_PER_REPLY).peekable();
+    loop {
+        let page = pages.next().unwrap_or_default();
+        let blocks = page.iter().map(|(index, crc)| HeldBlock { index: *index, crc: *crc }).collect();
+        let last = pages.peek().is_none();
+        let held = reply(snapshot_reply::Reply::Held(HeldBlocks { blocks, last }));
+        replies.send(Ok(held)).await.map_err(|_| ReceiveError::Ended)?;
+        if last {
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::type_config::{Entry, Membership, Payload, Peer, StoredMembership, raft_log_id};
+    use crate::{ConsensusOptions, NoEffects, Registry};
+    use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
+    use quorate_types::{ClusterId, GroupId, Voter};
+    use std::collections::BTreeMap;
+    use tokio::time::Instant;
+
+    #[tokio::test]
+    async fn entries_that_arrived_before_an_older_snapshot_are_applied() {
+        let (disk, store) = (SimDisk::new(1).mount(), SimStore::new(1).mount());
+        let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
+        let (leader, me, options) = (Voter::from(1), Voter::from(2), ConsensusOptions::default());
+        let (network, effects) = (Arc::new(quorate_wire::TcpNet), Arc::new(NoEffects));
+        let registry = Registry::new(me, ClusterId::new(1), storage, network, options, effects);
+        let group = registry.start_group(GroupId::new(1), None).await.unwrap();
+
+        let id = |index| raft_log_id(LogId { term: 1, index });
+        let peers = BTreeMap::from([leader, me].map(|voter| (voter, Peer { address: "127.0.0.1:1".into() })));
+        let members = Membership::new(vec![BTreeSet::from([leader])], peers).unwrap();
+        let payloads = [Payload::Membership(members.clone()), Payload::Blank, Payload::Blank, Payload::Blank];
+        let entries = (0..).zip(payloads).map(|(index, payload)| Entry { log_id: id(index), payload });
+        let vote = Vote::new_committed(1, leader);
+        let append = |prev_log_id, entries, leader_commit| {
+            group.raft().append_entries(codec::AppendRequest { vote, prev_log_id, entries, leader_commit })
+        };
+        assert!(append(None, entries.collect(), None).await.unwrap().is_success());
+
+        let last_membership = StoredMembership::new(Some(id(0)), members);
+        let meta = SnapshotMeta { last_log_id: Some(id(1)), last_membership };
+        let target =
+            InstallTarget::Running { raft: group.raft().clone(), replica: Arc::clone(group.replica()) };
+        target.install(vote, meta, Vec::new(), Vec::new()).await.unwrap();
+
+        // A heartbeat commits the rest, and no further entry follows.
+        assert!(append(Some(id(3)), Vec::new(), Some(id(3))).await.unwrap().is_success());
+        group.wait_applied(3, Instant::now() + Duration::from_secs(5)).await.unwrap();
+    }
+}

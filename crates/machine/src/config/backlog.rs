@@ -1,0 +1,102 @@
+//! Limits on the backlog of a subscription: its unsettled messages, whether ready, leased or delayed.
+
+use crate::op_error::InvalidSetting;
+use serde::{Deserialize, Serialize};
+
+/// The backlog limit of a subscription. The default sets no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BacklogLimit {
+    /// The most messages, at least 1. `None` means no limit.
+    pub messages_max: Option<u64>,
+    /// The most bytes, at least 1. `None` means no limit.
+    ///
+    /// Counts the size as published: payloads, keys, headers and a few bytes per message. Messages that were published
+    /// together each count for a share of their total size.
+    pub bytes_max: Option<u64>,
+    /// The policy that applies when the limit is reached.
+    pub when_full: WhenFull,
+}
+
+/// The policy for a full backlog.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WhenFull {
+    /// A publish that would exceed the limit is refused entirely (`BACKLOG_FULL`). Dead letters and backfilled messages
+    /// are still added.
+    #[default]
+    RejectPublish,
+    /// The oldest messages are dropped, even if they are leased, to make room for the newest.
+    DropOldest,
+    /// Like `DropOldest`, but the oldest messages become dead letters.
+    DeadLetterOldest,
+}
+
+impl BacklogLimit {
+    /// Whether a limit on messages or bytes is set.
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        self.messages_max.is_some() || self.bytes_max.is_some()
+    }
+
+    /// Whether publishes are refused when the backlog is full.
+    pub(crate) fn rejects_publishes(&self) -> bool {
+        self.is_set() && self.when_full == WhenFull::RejectPublish
+    }
+
+    /// Whether the oldest messages are removed when the backlog is full.
+    pub(crate) fn evicts_oldest(&self) -> bool {
+        self.is_set() && self.when_full != WhenFull::RejectPublish
+    }
+
+    /// Whether the size of the backlog must be tracked in bytes.
+    pub(crate) fn tracks_bytes(&self) -> bool {
+        self.bytes_max.is_some()
+    }
+
+    /// The number of messages and bytes by which a backlog of this size exceeds the limit; `None` if it is within the
+    /// limit.
+    pub(crate) fn exceeded_by(&self, messages: u64, bytes: u64) -> Option<(u64, u64)> {
+        let above = |have: u64, max: Option<u64>| max.map_or(0, |max| have.saturating_sub(max));
+        let over = (above(messages, self.messages_max), above(bytes, self.bytes_max));
+        (over != (0, 0)).then_some(over)
+    }
+
+    /// Checks that the settings are consistent.
+    pub(crate) fn check(&self, keeps_dead_letters: bool) -> Result<(), InvalidSetting> {
+        if self.messages_max == Some(0) || self.bytes_max == Some(0) {
+            return Err(InvalidSetting::ZeroBacklog);
+        }
+        if self.when_full != WhenFull::RejectPublish && !self.is_set() {
+            return Err(InvalidSetting::WhenFullWithoutLimit);
+        }
+        if self.when_full == WhenFull::DeadLetterOldest && !keeps_dead_letters {
+            return Err(InvalidSetting::WhenFullWithoutDeadLetters);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn excess_is_reported_for_messages_and_bytes() {
+        let limit = |messages_max, bytes_max| BacklogLimit { messages_max, bytes_max, ..Default::default() };
+        assert_eq!(limit(None, None).exceeded_by(u64::MAX, u64::MAX), None);
+        assert_eq!(limit(Some(3), Some(10)).exceeded_by(3, 10), None);
+        assert_eq!(limit(Some(3), Some(10)).exceeded_by(5, 10), Some((2, 0)));
+        assert_eq!(limit(Some(3), Some(10)).exceeded_by(3, 11), Some((0, 1)));
+        assert_eq!(limit(Some(3), None).exceeded_by(4, 11), Some((1, 0)));
+    }
+
+    #[test]
+    fn zero_or_inconsistent_limit_is_refused() {
+        let limit = |messages_max, when_full| BacklogLimit { messages_max, bytes_max: None, when_full };
+        assert!(limit(Some(0), WhenFull::RejectPublish).check(true).is_err());
+        assert!(limit(None, WhenFull::DropOldest).check(true).is_err());
+        assert!(limit(Some(1), WhenFull::DeadLetterOldest).check(false).is_err());
+        assert_eq!(limit(Some(1), WhenFull::DeadLetterOldest).check(true), Ok(()));
+        assert_eq!(limit(Some(1), WhenFull::DropOldest).check(false), Ok(()));
+        assert_eq!(BacklogLimit::default().check(false), Ok(()));
+    }
+}

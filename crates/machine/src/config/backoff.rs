@@ -1,0 +1,135 @@
+//! Backoff policies: how long a message waits for redelivery after a failed attempt.
+
+use crate::op_error::InvalidSetting;
+use quorate_types::Limits;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The delay before a message is redelivered after a nack or a lease timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Backoff {
+    /// No delay: the message is ready immediately.
+    None,
+    /// The same delay after every attempt.
+    Fixed {
+        /// The delay.
+        delay: Duration,
+    },
+    /// `step` after the first attempt, twice that after the second, and so on.
+    Linear {
+        /// The amount by which each attempt increases the delay.
+        step: Duration,
+        /// The maximum delay.
+        max: Duration,
+    },
+    /// `first` after the first attempt, then twice as long each time.
+    Exponential {
+        /// The delay after the first attempt.
+        first: Duration,
+        /// The maximum delay.
+        max: Duration,
+    },
+}
+
+impl Default for Backoff {
+    /// A short failure delays a message only briefly. A message that always fails is soon tried only once a minute.
+    fn default() -> Self {
+        Self::Exponential { first: Duration::from_millis(100), max: Duration::from_secs(60) }
+    }
+}
+
+impl Backoff {
+    /// The longest delay that a backoff may have.
+    pub const DELAY_MAX: Duration = Limits::NACK_DELAY_MAX;
+
+    /// The delay after the given attempt. Attempts are counted from 1.
+    #[must_use]
+    pub fn delay_after(self, attempt: u32) -> Duration {
+        match self {
+            Self::None => Duration::ZERO,
+            Self::Fixed { delay } => delay,
+            Self::Linear { step, max } => step.saturating_mul(attempt.max(1)).min(max),
+            Self::Exponential { first, max } => {
+                let doublings = attempt.saturating_sub(1);
+                // Saturating is safe: 2^31 times the shortest delay exceeds every allowed maximum.
+                first.saturating_mul(1u32.checked_shl(doublings).unwrap_or(u32::MAX)).min(max)
+            }
+        }
+    }
+
+    /// The longest delay after any attempt.
+    pub(crate) fn longest_delay(self) -> Duration {
+        match self {
+            Self::None => Duration::ZERO,
+            Self::Fixed { delay: max } | Self::Linear { max, .. } | Self::Exponential { max, .. } => max,
+        }
+    }
+
+    /// Checks that the delays are valid.
+    pub(crate) fn check(self) -> Result<(), InvalidSetting> {
+        let (first, max) = match self {
+            Self::None => return Ok(()),
+            Self::Fixed { delay } => (delay, delay),
+            Self::Linear { step: first, max } | Self::Exponential { first, max } => (first, max),
+        };
+        let [first_ms, cap_ms, max_ms] =
+            [first, max, Self::DELAY_MAX].map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+        if first_ms == 0 {
+            return Err(InvalidSetting::ZeroBackoff);
+        }
+        if max < first {
+            return Err(InvalidSetting::BackoffCapTooLow { cap_ms, first_ms });
+        }
+        if max > Self::DELAY_MAX {
+            return Err(InvalidSetting::BackoffTooLong { cap_ms, max_ms });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn delays_follow_the_policy_and_stop_at_the_maximum() {
+        let delays = |backoff: Backoff| [1, 2, 3, 4].map(|attempt| backoff.delay_after(attempt).as_millis());
+        assert_eq!(delays(Backoff::None), [0; 4]);
+        assert_eq!(delays(Backoff::Fixed { delay: ms(7) }), [7; 4]);
+        assert_eq!(delays(Backoff::Linear { step: ms(10), max: ms(35) }), [10, 20, 30, 35]);
+        assert_eq!(delays(Backoff::Exponential { first: ms(10), max: ms(75) }), [10, 20, 40, 75]);
+    }
+
+    #[test]
+    fn delay_never_overflows_or_decreases() {
+        let (first, max) = (ms(1), Backoff::DELAY_MAX);
+        for backoff in [Backoff::Linear { step: first, max }, Backoff::Exponential { first, max }] {
+            let delays: Vec<Duration> =
+                (0..40).chain([1 << 20, u32::MAX]).map(|attempt| backoff.delay_after(attempt)).collect();
+            assert!(delays.is_sorted(), "{backoff:?}: {delays:?}");
+            assert_eq!(delays.last(), Some(&max));
+        }
+    }
+
+    #[test]
+    fn zero_inverted_and_excessive_delays_are_refused() {
+        let checks = [
+            Backoff::Fixed { delay: ms(0) },
+            Backoff::Fixed { delay: Backoff::DELAY_MAX + ms(1) },
+            Backoff::Linear { step: ms(0), max: ms(5) },
+            Backoff::Linear { step: ms(5), max: ms(4) },
+            Backoff::Exponential { first: ms(5), max: ms(4) },
+            Backoff::Exponential { first: ms(5), max: Duration::MAX },
+        ];
+        assert!(checks.iter().all(|backoff| backoff.check().is_err()));
+        for backoff in
+            [Backoff::None, Backoff::Fixed { delay: ms(1) }, Backoff::Linear { step: ms(5), max: ms(5) }]
+        {
+            assert_eq!(backoff.check(), Ok(()));
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Settings of topics and subscriptions.
+
+pub(crate) mod backlog;
+pub(crate) mod backoff;
+pub(crate) mod settings;
+
+use crate::op_error::InvalidSetting;
+use backlog::{BacklogLimit, WhenFull};
+use backoff::Backoff;
+use quorate_types::TopicName;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The settings of a topic.
+///
+/// A settled message is retained until it exceeds either retention limit. If neither limit is set, it is not retained
+/// at all. An unsettled message is always retained.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicConfig {
+    /// Maximum age of retained messages.
+    pub retention_age: Option<Duration>,
+    /// Maximum size of the retained messages, counted from the newest.
+    pub retention_bytes: Option<u64>,
+    /// The time to live of messages, at least 1 ms. A message can set a shorter one. `None` means no limit.
+    pub ttl: Option<Duration>,
+    /// The topic that receives the messages which match no binding, either to a subscription or to a topic. It must
+    /// exist first, and cannot be deleted while it is in use. Header conditions of bindings are ignored for this
+    /// purpose.
+    pub alternate_topic: Option<TopicName>,
+    /// Whether the newest message of each key is retained regardless of its age, for readers and later subscriptions.
+    ///
+    /// Older messages of a key are removed once they are settled and outside the retention. Messages without a key are
+    /// subject to retention only. An empty message with a key (a tombstone) deletes the key, and is itself removed
+    /// after the retention age, or after a day if none is set.
+    pub compacted: bool,
+    /// The deduplication window, at least 1 ms. For this long after a message with an id is stored, another message
+    /// with the same id is not stored, and its publish receives the original result. With `None` the topic ignores
+    /// message ids.
+    pub message_id_window: Option<Duration>,
+    /// Whether the messages are distributed over all shards of the namespace by their keys. Otherwise the entire topic
+    /// is on the home shard of its name. Cannot be changed after creation.
+    pub spread_by_key: bool,
+}
+
+impl TopicConfig {
+    /// Whether settled messages are retained at all.
+    pub(crate) fn has_retention(&self) -> bool {
+        self.retention_age.is_some() || self.retention_bytes.is_some()
+    }
+}
+
+/// The settings of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubscriptionConfig {
+    /// A lease that is not settled within this time expires, and its messages are redelivered.
+    ///
+    /// The default is 30 minutes, like RabbitMQ's delivery acknowledgement timeout. It can be this long because a
+    /// consumer that crashes is detected through its connection.
+    pub lease_timeout: Duration,
+    /// Number of failed attempts after which a message becomes a dead letter, at least 1. `None` means no limit.
+    ///
+    /// If the last attempt ends by a crash or a timeout of a consumer with several messages, each is delivered once more, alone.
+    pub max_attempts: Option<u32>,
+    /// The delay before a message is redelivered after a nack or a lease timeout.
+    pub backoff: Backoff,
+    /// The topic that receives dead letters: rejected messages, and messages that have used up their attempts.
+    ///
+    /// Dead letters that the topic would not store stay in the subscription; with `None`, all of them do. The topic
+    /// must exist before the subscription, cannot be deleted before it, and cannot be bound to it.
+    pub dead_letter_topic: Option<TopicName>,
+    /// How many dead letters stay in the subscription, and for how long.
+    pub dead_letters: DeadLetterLimits,
+    /// Whether a waiting message becomes a dead letter when its time to live ends. Otherwise it is dropped and counted
+    /// as expired.
+    pub dead_letter_expired: bool,
+    /// The limit on unsettled messages.
+    pub backlog: BacklogLimit,
+    /// Whether messages with a higher priority are delivered first. Not allowed in a key-shared subscription, which
+    /// preserves the order of each key.
+    pub priorities: bool,
+    /// How messages are distributed among the consumers.
+    pub kind: SubscriptionKind,
+}
+
+impl Default for SubscriptionConfig {
+    fn default() -> Self {
+        Self {
+            lease_timeout: Duration::from_secs(30 * 60),
+            max_attempts: None,
+            backoff: Backoff::default(),
+            dead_letter_topic: None,
+            dead_letters: DeadLetterLimits::default(),
+            dead_letter_expired: false,
+            backlog: BacklogLimit::default(),
+            priorities: false,
+            kind: SubscriptionKind::default(),
+        }
+    }
+}
+
+/// How many dead letters stay in a subscription, and for how long.
+///
+/// Reaching a size limit drops nothing. Failed messages are then requeued after the longest backoff. Expired and
+/// overflowing messages are retained beyond the limit, and the subscription refuses publishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetterLimits {
+    /// A dead letter is dropped after this time. At least 1 ms.
+    pub age: Duration,
+    /// The most messages. With 0 no dead letters are retained, and failed messages are dropped.
+    pub messages_max: u64,
+    /// The most bytes, except that the last message may exceed it. At least 1.
+    pub bytes_max: u64,
+}
+
+impl Default for DeadLetterLimits {
+    /// A week gives an operator time to investigate. 100,000 dead letters that all died at different times need about
+    /// 20 MB of memory on each node.
+    fn default() -> Self {
+        Self { age: Duration::from_secs(7 * 24 * 60 * 60), messages_max: 100_000, bytes_max: 1 << 30 }
+    }
+}
+
+impl DeadLetterLimits {
+    /// Checks that the limits are valid.
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+        if self.age < Duration::from_millis(1) {
+            return Err(InvalidSetting::ZeroDeadLetterAge);
+        }
+        if self.bytes_max == 0 {
+            return Err(InvalidSetting::ZeroDeadLetterBytes);
+        }
+        Ok(())
+    }
+}
+
+/// How a subscription distributes messages among its consumers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SubscriptionKind {
+    /// Each message goes to one consumer that has credit. Consumers with a higher priority are served first, and equal
+    /// ones in round-robin order.
+    #[default]
+    Shared,
+    /// Only one consumer can be attached at a time. A second attach is refused unless it has the same identity.
+    Exclusive,
+    /// Only the active consumer receives messages, and the others are on standby. The active consumer has the highest
+    /// priority; among equals, it attached first.
+    Failover,
+    /// Like `Shared`, but each key sticks to one consumer: while a consumer holds a message of a key, no other consumer
+    /// receives that key. A requeued message is redelivered before all later messages of its key.
+    KeyShared,
+}
+
+impl SubscriptionConfig {
+    /// Whether publishes are refused while the dead letters are at their limit. Expired and overflowing messages cannot return to
+    /// the queue, so only refusing new messages bounds the dead letters without dropping any.
+    pub(crate) fn rejects_at_dead_letter_limit(&self) -> bool {
+        let is_automatic = self.dead_letter_expired || self.backlog.when_full == WhenFull::DeadLetterOldest;
+        is_automatic && self.dead_letters.messages_max > 0
+    }
+
+    /// Whether `attempt` is the last delivery attempt that a message is allowed.
+    pub(crate) fn is_last_attempt(&self, attempt: u32) -> bool {
+        self.max_attempts.is_some_and(|max| attempt >= max)
+    }
+
+    /// Whether routing needs the priority or the key of a message, and not only its subject. Once a message is stored,
+    /// these can only be read from its block.
+    #[must_use]
+    pub(crate) fn routes_by_options(&self) -> bool {
+        self.priorities || self.kind.has_sticky_keys()
+    }
+}
+
+impl SubscriptionKind {
+    /// Whether only one consumer at a time holds messages, so that they are processed in order. Another consumer is
+    /// granted leases only after the previous one holds none.
+    #[must_use]
+    pub fn has_single_active_consumer(self) -> bool {
+        match self {
+            Self::Shared | Self::KeyShared => false,
+            Self::Exclusive | Self::Failover => true,
+        }
+    }
+
+    /// Whether the consumer that holds messages of a key also receives the key's next messages.
+    #[must_use]
+    pub(crate) fn has_sticky_keys(self) -> bool {
+        self == Self::KeyShared
+    }
+}

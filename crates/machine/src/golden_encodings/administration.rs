@@ -1,0 +1,167 @@
+//! Examples of the operations and rows for restores, users, roles, quotas and cluster membership.
+
+use super::Example;
+use super::values::{namespace, node_record};
+use crate::backup::{
+    ContentHash, EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreProgress, RestoreStep,
+    ShardHeader,
+};
+use crate::op::Op;
+use crate::op::applied::Answer;
+use crate::rows::RowKey;
+use crate::system::quota::{Quota, QuotaTarget};
+use crate::system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
+use crate::system::{Drain, NodePlace};
+use quorate_types::{
+    Filter, GroupId, Incarnation, Millis, NamespaceId, NodeId, Permission, RoleName, ShardPlace, Shards,
+    UserName,
+};
+use std::time::Duration;
+
+const TOKEN: [u8; 16] = [7; 16];
+
+fn role_name() -> RoleName {
+    RoleName::parse("clerk").unwrap()
+}
+
+fn user_name() -> UserName {
+    UserName::parse("ann@example.com").unwrap()
+}
+
+fn user() -> UserRecord {
+    UserRecord {
+        name: user_name(),
+        password: Some(PasswordHash("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA$aGFzaA".to_owned())),
+        roles: vec![role_name()],
+    }
+}
+
+fn role() -> RoleRecord {
+    let grant = |namespace, names: &str| Grant {
+        permissions: Permission::ALL.to_vec(),
+        namespace,
+        names: Filter::parse(names).unwrap(),
+    };
+    RoleRecord { name: role_name(), grants: vec![grant(None, "#"), grant(Some(namespace()), "orders.*")] }
+}
+
+fn quota() -> Quota {
+    Quota { messages_per_second: Some(1_000), bytes_per_second: None, streams_max: Some(300) }
+}
+
+fn encoded_row() -> EncodedRow {
+    EncodedRow { key: vec![4, 0, 0, 0, 0, 0, 0, 0, 1], value: vec![1, 2, 3] }
+}
+
+fn restore_steps() -> [RestoreStep; 4] {
+    let head = ShardHeader {
+        place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() },
+        now: Millis::new(1 << 41),
+        last_topic: 300,
+        last_subscription: 301,
+        last_binding: 302,
+        producers: 7,
+    };
+    let entry = RestoreEntry { rows: vec![encoded_row()], fragment_bytes: 70_000 };
+    [
+        RestoreStep::Begin(head),
+        RestoreStep::Rows(vec![encoded_row()]),
+        RestoreStep::Blocks(vec![entry]),
+        RestoreStep::End,
+    ]
+}
+
+fn namespace_restores() -> [NamespaceRestore; 3] {
+    let id = NamespaceId::new(300);
+    let replaces = Some((NamespaceId::new(2), 301));
+    [
+        NamespaceRestore::Begin { namespace: namespace(), shards: 3, token: TOKEN, replaces },
+        NamespaceRestore::Open { id, token: TOKEN },
+        NamespaceRestore::Abort { id },
+    ]
+}
+
+fn access_changes() -> [AccessChange; 5] {
+    let password = Some(Some(PasswordHash("$argon2id$".to_owned())));
+    let change = UserChange { password, roles: Some(vec![role_name()]) };
+    [
+        AccessChange::CreateUser { user: user(), only_if_first: true },
+        AccessChange::ChangeUser { user: user_name(), change },
+        AccessChange::DeleteUser { user: user_name() },
+        AccessChange::PutRole { role: role() },
+        AccessChange::DeleteRole { role: role_name() },
+    ]
+}
+
+fn quota_targets() -> [QuotaTarget; 2] {
+    [QuotaTarget::Namespace(namespace()), QuotaTarget::User("ann@example.com".to_owned())]
+}
+
+fn ops() -> Vec<Op> {
+    let [_, _, blocks, _] = restore_steps();
+    let [begin, ..] = namespace_restores();
+    let [create, ..] = access_changes();
+    let [of_namespace, of_user] = quota_targets();
+    let (node, group) = (NodeId::new(300), GroupId::new(301));
+    vec![
+        Op::Restore(Box::new(Restore { token: TOKEN, number: 300, step: blocks })),
+        Op::RestoreNamespace(Box::new(begin)),
+        Op::Access(create),
+        Op::PutQuota { target: of_namespace, quota: quota() },
+        Op::DeleteQuota { target: of_user },
+        Op::JoinNode { node: node_record(), zone: "west".to_owned(), allow_new: true },
+        Op::RemoveNode { node },
+        Op::ForgetNode { node },
+        Op::MoveGroup { group, from: vec![NodeId::new(1), node], to: vec![NodeId::new(1), NodeId::new(4)] },
+        Op::GroupMoved { group, to: vec![NodeId::new(1), NodeId::new(4)] },
+        Op::BeginDrain { node, duration: Duration::from_millis(300_500) },
+        Op::EndDrain { node },
+    ]
+}
+
+fn rows() -> Vec<Example> {
+    let mut all = Vec::new();
+    let restoring = RestoreProgress {
+        token: TOKEN,
+        next: 1 << 40,
+        sessions_after: 300,
+        producers: 7,
+        hash: ContentHash::from_bytes([9; 16]),
+        is_complete: true,
+        is_failed: false,
+    };
+    all.extend(Example::plain_row((RowKey::Restore, ""), restoring));
+    let key = RowKey::RestoredNamespace(NamespaceId::new(300));
+    all.extend(Example::plain_row((key, ""), TOKEN));
+    let key = RowKey::User(300);
+    all.extend(Example::plain_row((key, ""), user()));
+    let key = RowKey::Role(300);
+    all.extend(Example::plain_row((key, ""), role()));
+    for (name, of) in ["namespace", "user"].into_iter().zip(quota_targets()) {
+        let quota = (of, quota());
+        all.extend(Example::plain_row((RowKey::Quota(300), name), quota));
+    }
+    let node = NodeId::new(300);
+    let place = NodePlace { zone: "west".to_owned(), leaving: true };
+    all.extend(Example::plain_row((RowKey::NodeStatus(node), ""), place));
+    let to = vec![NodeId::new(1), node];
+    all.extend(Example::plain_row((RowKey::GroupMove(GroupId::new(301)), ""), to));
+    let incarnation = Incarnation::new(u64::MAX);
+    all.extend(Example::plain_row((RowKey::RemovedNode(node), ""), incarnation));
+    let drain = Drain { node, until: Millis::new(1 << 41) };
+    all.extend(Example::plain_row((RowKey::Drain, ""), drain));
+    all
+}
+
+pub(super) fn examples() -> Vec<Example> {
+    let mut all: Vec<Example> = ops().into_iter().map(|op| Example::variant("op", op)).collect();
+    let answer = Answer::Restored { next: 300, hash: ContentHash::from_bytes([9; 16]) };
+    all.push(Example::variant("answer", answer));
+    all.extend(restore_steps().map(|step| Example::variant("restore_step", step)));
+    all.extend(namespace_restores().map(|restore| Example::variant("namespace_restore", restore)));
+    all.extend(access_changes().map(|change| Example::variant("access", change)));
+    all.extend(quota_targets().map(|of| Example::variant("quota_of", of)));
+    all.extend(Permission::ALL.map(|permission| Example::variant("permission", permission)));
+    all.extend(rows());
+    all
+}

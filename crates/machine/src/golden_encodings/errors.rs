@@ -1,0 +1,45 @@
+//! Examples of [`OpError`]: the position of every variant, and complete errors with each kind of argument.
+
+use super::Example;
+use crate::op_error::{
+    Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, WrongShard,
+};
+use quorate_types::{SubscriptionName, TopicName};
+use serde::de::DeserializeOwned;
+use serde::de::value::{Error, StrDeserializer};
+use std::fmt::Debug;
+
+/// One example per variant of `T`, which holds the variant's position.
+fn positions<T: DeserializeOwned + Debug>(kind: &'static str) -> Vec<Example> {
+    // serde lists all variants in their order: "unknown variant `?`, expected one of `A`, `B`, `C`".
+    let error = T::deserialize(StrDeserializer::<Error>::new("?")).unwrap_err().to_string();
+    let names: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
+    assert!(!names.is_empty(), "no variants in {error:?}");
+    names.into_iter().zip(0u32..).map(|(name, position)| Example::value(kind, name, position)).collect()
+}
+
+pub(super) fn examples() -> Vec<Example> {
+    let topic = || TopicName::parse("orders").unwrap();
+    let subscription = || SubscriptionName::parse("billing").unwrap();
+    let problem = InvalidSetting::BackoffCapTooLow { cap_ms: 1, first_ms: 300 };
+    let errors: [(&str, OpError); 6] = [
+        ("invalid", Invalid::Setting { subscription: subscription(), problem }.into()),
+        ("limit", Limit::Keys { topic: topic(), max: 70_000 }.into()),
+        ("wrong_shard", WrongShard::Key { topic: topic(), shard: 1, home: 2, shards: 4 }.into()),
+        ("restore", RestoreError::UnreadableRow(vec![5, 1]).into()),
+        ("entity", OpError::NamespaceClosed(Entity::Subscription(subscription()))),
+        ("stale_lease", OpError::StaleLease { subscription: subscription(), position: 300, attempt: 2 }),
+    ];
+    let kinds = [
+        errors.map(|(name, error)| Example::value("error", name, error)).into(),
+        positions::<OpError>("op_error"),
+        positions::<Invalid>("invalid"),
+        positions::<InvalidSetting>("invalid_setting"),
+        positions::<InvalidMessage>("invalid_message"),
+        positions::<Limit>("limit"),
+        positions::<WrongShard>("wrong_shard"),
+        positions::<RestoreError>("restore_error"),
+        positions::<Entity>("entity"),
+    ];
+    kinds.into_iter().flatten().collect()
+}

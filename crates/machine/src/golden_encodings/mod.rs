@@ -1,0 +1,203 @@
+//! Golden tests for the encodings of everything that is stored or sent.
+//!
+//! `golden.txt` holds the encoded bytes of one example per format. A test fails when a change alters these bytes,
+//! because a node could then no longer read its own disk, or log entries from nodes that run another version.
+//!
+//! Add a new enum variant at the end, because variants are encoded by their position. Give a new kind of row a new
+//! number. Neither compiles until it is listed in `variants.rs`. It also needs an example in this folder and a line in
+//! `golden.txt`, which this command writes:
+//!
+//! ```sh
+//! QUORATE_BLESS=1 cargo test -p quorate-machine --lib -- --ignored write_golden_file
+//! ```
+//!
+//! Until 1.0 an existing format may be replaced. The same command then rewrites its line, and the baseline commit in
+//! `tests/upgrade/binaries.rs` must be changed to one that already has the new format.
+
+mod administration;
+mod errors;
+mod rows;
+mod values;
+mod variants;
+
+use crate::codec;
+use crate::rows::RowKey;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{Debug, Write as _};
+use variants::Variants;
+
+const GOLDEN: &str = include_str!("golden.txt");
+
+const FILE_HEADER: &str = "\
+# The bytes of what is stored and sent: kind, name, hexadecimal digits. mod.rs in this folder says when a line may change.
+";
+
+/// Decodes bytes and compares the result with an example. Returns a description of the problem, if there is one.
+type DecodeCheck = Box<dyn Fn(&[u8]) -> Option<String>>;
+
+/// An example value: its title, its current encoding, and a check that decodes bytes back to the value.
+struct Example {
+    kind: &'static str,
+    name: String,
+    bytes: Vec<u8>,
+    read: DecodeCheck,
+}
+
+impl Example {
+    /// An example of a plain value, encoded as it would be inside another value.
+    fn value<T>(kind: &'static str, name: &str, value: T) -> Self
+    where
+        T: Serialize + DeserializeOwned + PartialEq + Debug + 'static,
+    {
+        let mut bytes = Vec::new();
+        codec::append(&mut bytes, &value);
+        let decode = |bytes: &[u8]| {
+            let mut rest = bytes;
+            codec::take::<T>(&mut rest)
+                .filter(|_| rest.is_empty())
+                .ok_or_else(|| "malformed or trailing bytes".to_owned())
+        };
+        Self::with_codec((kind, name.to_owned()), value, bytes, decode)
+    }
+
+    /// An example of an enum variant, named after the variant.
+    fn variant<T>(kind: &'static str, value: T) -> Self
+    where
+        T: Variants + Serialize + DeserializeOwned + PartialEq + Debug + 'static,
+    {
+        Self::value(kind, value.variant(), value)
+    }
+
+    /// Two examples for a row: its key and its value.
+    fn row<T: PartialEq + Debug + 'static, E: std::fmt::Display>(
+        (key, example): (RowKey, &str),
+        value: T,
+        bytes: Vec<u8>,
+        decode: impl Fn(&[u8]) -> Result<T, E> + 'static,
+    ) -> [Self; 2] {
+        let name = key.variant();
+        let name = if example.is_empty() { name.to_owned() } else { format!("{name}.{example}") };
+        let decode_key = |bytes: &[u8]| RowKey::decode(bytes).ok_or("unknown row key");
+        [
+            Self::with_codec(("key", name.clone()), key, key.encode(), decode_key),
+            Self::with_codec(("row", name), value, bytes, decode),
+        ]
+    }
+
+    /// Like [`Self::row`], for a value that is stored without conversion.
+    fn plain_row<T>(key: (RowKey, &str), value: T) -> [Self; 2]
+    where
+        T: Serialize + DeserializeOwned + PartialEq + Debug + 'static,
+    {
+        let bytes = codec::encode_row(&value);
+        Self::row(key, value, bytes, codec::decode_row)
+    }
+
+    /// An example of a value with its own encoder and decoder.
+    fn with_codec<T: PartialEq + Debug + 'static, E: std::fmt::Display>(
+        (kind, name): (&'static str, String),
+        value: T,
+        bytes: Vec<u8>,
+        decode: impl Fn(&[u8]) -> Result<T, E> + 'static,
+    ) -> Self {
+        let read = move |bytes: &[u8]| match decode(bytes) {
+            Ok(found) if found == value => None,
+            Ok(found) => Some(format!("decoded as {found:?} instead of {value:?}")),
+            Err(error) => Some(format!("cannot be decoded: {error}")),
+        };
+        Self { kind, name, bytes, read: Box::new(read) }
+    }
+
+    fn title(&self) -> String {
+        format!("{} {}", self.kind, self.name)
+    }
+}
+
+fn examples() -> Vec<Example> {
+    let mut all = values::examples();
+    all.extend(rows::examples());
+    all.extend(administration::examples());
+    all.extend(errors::examples());
+    all
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut out, byte| {
+        let _ = write!(out, "{byte:02x}");
+        out
+    })
+}
+
+fn unhex(digits: &str) -> Vec<u8> {
+    let digit = |c: u8| u8::try_from(char::from(c).to_digit(16).expect("a hexadecimal digit")).unwrap();
+    digits.as_bytes().chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
+}
+
+/// The bytes in `golden.txt`, by title.
+fn golden() -> BTreeMap<&'static str, Vec<u8>> {
+    let lines = GOLDEN.lines().filter(|line| !line.starts_with('#'));
+    let entries = lines.map(|line| line.rsplit_once(' ').expect("kind, name and digits"));
+    let golden: Vec<_> = entries.map(|(title, digits)| (title, unhex(digits))).collect();
+    let by_title: BTreeMap<_, _> = golden.iter().cloned().collect();
+    assert_eq!(by_title.len(), golden.len(), "golden.txt has two lines with the same title");
+    by_title
+}
+
+#[test]
+fn encodings_match_the_golden_file() {
+    let mut golden = golden();
+    let mut problems = Vec::new();
+    for example in examples() {
+        let title = example.title();
+        let Some(bytes) = golden.remove(title.as_str()) else {
+            problems.push(format!(
+                "{title} is new: add its line to golden.txt as described in golden_encodings/mod.rs"
+            ));
+            continue;
+        };
+        let (was, is) = (hex(&bytes), hex(&example.bytes));
+        if was != is {
+            problems.push(format!("{title} is now encoded as\n  {is}\nbut golden.txt has\n  {was}"));
+        }
+        if let Some(what) = (example.read)(&bytes) {
+            problems.push(format!("the bytes of {title} in golden.txt: {what}"));
+        }
+    }
+    problems.extend(
+        golden
+            .keys()
+            .map(|title| format!("{title} is in golden.txt but has no example, so decoding it is untested")),
+    );
+    assert!(
+        problems.is_empty(),
+        "{}\n\nDisks and other nodes depend on these bytes. golden_encodings/mod.rs explains how to add or replace a format.",
+        problems.join("\n")
+    );
+}
+
+#[test]
+fn every_variant_has_an_example() {
+    let examples = examples();
+    for (kind, variants) in variants::all() {
+        let of_kind = examples.iter().filter(|example| example.kind == kind);
+        // A row may have several examples, named `Kind.example`.
+        let named: BTreeSet<&str> = of_kind.map(|example| example.name.split('.').next().unwrap()).collect();
+        let missing: Vec<_> = variants.iter().filter(|variant| !named.contains(*variant)).collect();
+        assert!(missing.is_empty(), "no example of {kind} {missing:?}: add one in golden_encodings/");
+    }
+}
+
+#[test]
+#[ignore = "writes golden.txt: see the top of this file"]
+fn write_golden_file() {
+    if std::env::var_os("QUORATE_BLESS").is_none() {
+        // A run of all ignored tests must not accept a changed format.
+        return;
+    }
+    let line = |example: &Example| format!("{} {}\n", example.title(), hex(&example.bytes));
+    let text = examples().iter().map(line).collect::<String>();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden_encodings/golden.txt");
+    std::fs::write(path, format!("{FILE_HEADER}{text}")).unwrap();
+}

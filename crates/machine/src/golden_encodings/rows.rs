@@ -1,0 +1,312 @@
+//! Examples of the rows for sessions, topics, subscriptions and namespaces.
+
+use super::Example;
+use super::values::{
+    consumer, label, namespace, node_record, selector, subscription, subscription_config, topic, topic_config,
+};
+use crate::config::{SubscriptionConfig, TopicConfig};
+use crate::message::counters::MessageCounters;
+use crate::message::options::{KeyHash, Label};
+use crate::message::provenance::{Death, DeathReason, Provenance};
+use crate::op::ConsumerIdentity;
+use crate::rows::binding::BindingRow;
+use crate::rows::meta::Meta;
+use crate::rows::{self, RowKey};
+use crate::sessions::producers::{FencedSession, Producer};
+use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
+use crate::sessions::{Session, SessionKind};
+use crate::shard::{
+    Backfill, Block, Closing, Consumer, DeadLetters, DeadRun, DelayedRun, KeyIndex, LatestEntry, Lease, Mark,
+    MessageIdRecord, MessageIds, Origin, ReadyRun, Subscription, SweepCursor, Timestamps, Topic,
+};
+use crate::system::{NamespaceView, Placement};
+use quorate_types::{
+    BootId, Filter, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NamespaceId, NodeId, ProducerName,
+    SessionId, ShardPlace, Shards, SubscriptionId, TopicId, Voter,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const TOPIC: TopicId = TopicId::new(4);
+const SUBSCRIPTION: SubscriptionId = SubscriptionId::new(300);
+
+fn group_rows() -> Vec<Example> {
+    let meta = Meta {
+        applied: Some(LogId { term: 2, index: 70_000 }),
+        now: Millis::new(1 << 41),
+        hash: u64::MAX - 1,
+        version: 1,
+        last_session: 301,
+        last_topic: 302,
+        last_subscription: 303,
+        last_binding: 304,
+        first_position: 70_000,
+        last_namespace: 305,
+        last_group: 306,
+    };
+    let limits = Limits { credit_max: 7, transitions_max: 300, ..Limits::default() };
+    let session = |kind| Session {
+        kind,
+        last_sequence: 70_000,
+        last_active: Millis::new(1 << 41),
+        replies: ReplyCache::default(),
+    };
+    let producer = Producer {
+        name: ProducerName::parse("ingest").unwrap(),
+        timeout: Duration::from_secs(3_600),
+        epoch: 300,
+        instance: Some([7; 16]),
+        first_session: SessionId::new(1),
+        previous: Some((SessionId::new(2), None)),
+        owner: KeyHash::of(b"anna"),
+    };
+    let session_kinds = [
+        (
+            "client",
+            SessionKind::Client { owner: KeyHash::of(b"anna"), timeout: Duration::from_millis(1_500) },
+        ),
+        ("node", SessionKind::Node { node: NodeId::new(3), boot: BootId::new(9) }),
+        ("producer", SessionKind::Producer(Box::new(producer))),
+    ];
+    let page = ReplyPage { count: 2, bytes: vec![2, 0, 0, 1, 0] };
+    let expired: BTreeSet<SessionId> = [1, 300, u64::MAX].map(SessionId::new).into();
+    let mut all = Vec::new();
+    all.extend(Example::row((RowKey::Meta, ""), meta.clone(), rows::meta::encode(&meta), rows::meta::decode));
+    all.extend(Example::plain_row((RowKey::Limits, ""), limits));
+    for (name, kind) in session_kinds {
+        let (key, session) = (RowKey::Session(SessionId::new(300)), session(kind));
+        let bytes = rows::session::encode(&session);
+        all.extend(Example::row((key, name), session, bytes, rows::session::decode));
+    }
+    let key = RowKey::ReplyPage(SessionId::new(300), 70_000);
+    all.extend(Example::plain_row((key, ""), page));
+    all.extend(Example::plain_row((RowKey::ExpiredProducers, ""), expired));
+    let fenced = [(2, Some([7; 16])), (300, None)].map(|(id, instance)| {
+        (SessionId::new(id), FencedSession { first_session: SessionId::new(1), instance })
+    });
+    let fenced = BTreeMap::from(fenced);
+    all.extend(Example::plain_row((RowKey::FencedProducers, ""), fenced));
+    let closing = (
+        Closing { revision: 300, is_closed: true },
+        ShardPlace { shard: 2, shards: Shards::new(3).unwrap() },
+    );
+    all.extend(Example::plain_row((RowKey::ShardStatus, ""), closing));
+    all
+}
+
+fn block(origin: Option<Origin>) -> Block {
+    Block {
+        index: 1 << 33,
+        fragment: 4_000_000,
+        count: 1_000,
+        bytes: 300_000,
+        bytes_before: 1 << 50,
+        timestamp: Millis::new(1 << 41),
+        unsettled: 3_000,
+        has_timed_messages: true,
+        byte_accounted: true,
+        origin: origin.map(Box::new),
+        entry_bytes: 4_100_000,
+        newest_count: 0,
+        timestamps: None,
+    }
+}
+
+fn origins() -> [(&'static str, Option<Origin>); 3] {
+    let origin = |deaths| Origin {
+        slot: 7,
+        provenance: Provenance {
+            topic: topic("orders"),
+            offset: 1 << 40,
+            stored: Millis::new(1 << 40),
+            deaths,
+        },
+    };
+    let death = Death {
+        subscription: subscription(),
+        reason: DeathReason::MaxAttempts,
+        attempts: 5,
+        count: 2,
+        at: Millis::new(1 << 41),
+        topic: topic("orders"),
+    };
+    [("own", None), ("passed_on", Some(origin(vec![]))), ("dead", Some(origin(vec![death])))]
+}
+
+fn topic_rows() -> Vec<Example> {
+    let mut all = Vec::new();
+    let sweep = SweepCursor { subscription: SubscriptionId::new(2), position: 77 };
+    for (name, config, sweep) in
+        [("plain", TopicConfig::default(), None), ("full", topic_config(), Some(sweep))]
+    {
+        let mut topic = Topic::new(TOPIC, topic("orders"), config);
+        (topic.next_offset, topic.appended_bytes, topic.unrouted, topic.sweep) = (1 << 40, 300, 3, sweep);
+        topic.message_ids = MessageIds::with_numbers((1 << 41, 9));
+        let bytes = rows::topic::encode(&topic);
+        all.extend(Example::row((RowKey::Topic(TOPIC), name), topic, bytes, |b: &[u8]| {
+            rows::topic::decode(TOPIC, b)
+        }));
+    }
+    for (name, origin) in origins() {
+        let block = block(origin);
+        all.extend(Example::plain_row((RowKey::Block(TOPIC, 70_000), name), block));
+    }
+    let parts = [(1, 1 << 40), (300, (1 << 40) + 5), (1, 1 << 41)];
+    let times = Timestamps::from_parts(parts.map(|(count, at)| (count, Millis::new(at)))).unwrap();
+    let bytes = rows::timestamps::encode(&times);
+    let key = RowKey::Timestamps(TOPIC, 70_000);
+    all.extend(Example::row((key, ""), times, bytes, rows::timestamps::decode));
+    let (key, since) = (RowKey::Superseded(TOPIC, 70_000), 1 << 40);
+    all.extend(Example::row((key, ""), since, rows::superseded::encode(since), rows::superseded::decode));
+    let binding = BindingRow { selector: selector(), from: 1 << 40 };
+    let bytes = rows::binding::encode(&binding.selector, binding.from);
+    all.extend(Example::row(
+        (RowKey::Binding(TOPIC, SUBSCRIPTION, 7), ""),
+        binding,
+        bytes,
+        rows::binding::decode,
+    ));
+    let filter = Filter::parse("orders.*.packed").unwrap();
+    let key = RowKey::TopicBinding(TOPIC, TopicId::new(5), 7);
+    all.extend(Example::plain_row((key, ""), filter));
+    let catch_up = Backfill { cursor: 1 << 40, version: 7 };
+    all.extend(Example::plain_row((RowKey::Backfill(TOPIC, SUBSCRIPTION), ""), catch_up));
+    let mut ids = MessageIds::with_numbers((70_000, 70_000));
+    ids.push(MessageIdRecord {
+        id: KeyHash::of(b"order 1"),
+        stored_at: Millis::new(1 << 41),
+        offset: 1 << 40,
+        routed: 2,
+        log_id: LogId { term: 2, index: 70_000 },
+    });
+    let page = 70_000 / rows::message_ids::IDS_PER_PAGE;
+    let bytes = rows::message_ids::encode(&ids, page).unwrap();
+    let decoded = rows::message_ids::decode(&bytes).unwrap();
+    let (first, remembered) = ids.range(0, u64::MAX);
+    assert_eq!(decoded, rows::message_ids::Page { first, ids: remembered });
+    all.extend(Example::row(
+        (RowKey::MessageIds(TOPIC, page), ""),
+        decoded,
+        bytes,
+        rows::message_ids::decode,
+    ));
+    let of = LatestEntry { key: KeyHash::of(b"customer 7"), tombstone: true };
+    let mut newest = KeyIndex::default();
+    newest.insert(rows::key_index::OFFSETS_PER_PAGE + 300, of);
+    let bytes = rows::key_index::encode(&newest, 1).unwrap();
+    all.extend(Example::row(
+        (RowKey::KeyIndex(TOPIC, 1), ""),
+        vec![(300, of)],
+        bytes,
+        rows::key_index::decode,
+    ));
+    all
+}
+
+fn subscription_rows() -> Vec<Example> {
+    let mut all = Vec::new();
+    let full = Subscription::new(SUBSCRIPTION, subscription(), subscription_config());
+    let plain = Subscription::new(SUBSCRIPTION, subscription(), SubscriptionConfig::default());
+    for (name, mut subscription) in [("plain", plain), ("full", full)] {
+        (subscription.attach_count, subscription.backlog_bytes) = (1 << 40, 1 << 50);
+        subscription.counters = MessageCounters {
+            routed: 1_000,
+            acked: 301,
+            expired: 302,
+            dead_lettered: 303,
+            dropped: 4,
+            purged: 90,
+            redelivered: 7,
+            ..MessageCounters::default()
+        };
+        (subscription.next_position, subscription.deleting, subscription.purge_below) = (1_000, true, 5);
+        (subscription.leases_revoked, subscription.last_rewind_position) = (true, 300);
+        subscription.dead_letters.next_number = 70_000;
+        subscription.last_served = Some(consumer());
+        let bytes = rows::subscription::encode(&subscription);
+        let decode = |bytes: &[u8]| rows::subscription::decode(SUBSCRIPTION, bytes);
+        all.extend(Example::row((RowKey::Subscription(SUBSCRIPTION), name), subscription, bytes, decode));
+    }
+    let mut unsettled = Subscription::new(SUBSCRIPTION, subscription(), SubscriptionConfig::default());
+    let run = ReadyRun { topic: TOPIC, offset: 300, count: 1 << 33, attempts: 2, label: label() };
+    let lease = Lease {
+        topic: TOPIC,
+        offset: 301,
+        count: 10,
+        attempt: 3,
+        consumer: consumer(),
+        deadline: Millis::new(1 << 42),
+        granted_before: 70_000,
+        label: label(),
+    };
+    let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
+    let first = rows::message_page::POSITIONS_PER_PAGE;
+    unsettled.ready.insert(first + 3, run);
+    unsettled.leases.insert(first, lease);
+    unsettled.delayed.insert(first + 300, delayed);
+    let lasting = ReadyRun { label: Label { expires: Millis::default(), ..label() }, ..run };
+    let dead = DeadRun {
+        run: lasting,
+        reason: DeathReason::MaxAttempts,
+        dead_lettered_at: Millis::new(1 << 41),
+        bytes: 1 << 40,
+    };
+    let mut dead_letters = DeadLetters::default();
+    dead_letters.insert(rows::dead_letters::NUMBERS_PER_PAGE + 300, dead);
+    let bytes = rows::dead_letters::encode(&dead_letters, 1).unwrap();
+    let key = RowKey::DeadLetters(SUBSCRIPTION, 1);
+    all.extend(Example::row((key, ""), vec![(300, dead)], bytes, rows::dead_letters::decode));
+    let bytes = rows::message_page::encode(&unsettled, 1).unwrap();
+    let page = rows::message_page::Page {
+        ready: vec![(3, run)],
+        leases: vec![(0, lease)],
+        delayed: vec![(300, delayed)],
+    };
+    all.extend(Example::row(
+        (RowKey::MessagePage(SUBSCRIPTION, 1), ""),
+        page,
+        bytes,
+        rows::message_page::decode,
+    ));
+    let identity = Some(ConsumerIdentity { token: [7; 16], epoch: 1 << 50 });
+    for (name, identity) in [("nameless", None), ("known", identity)] {
+        let id = consumer();
+        let mut consumer = Consumer::new(id, NodeId::new(3), SUBSCRIPTION, 1_000, (-7, 1 << 40), identity);
+        consumer.granted = 1 << 40;
+        let bytes = rows::consumer::encode(&consumer);
+        let decode = move |bytes: &[u8]| rows::consumer::decode(id, bytes);
+        all.extend(Example::row((RowKey::Consumer(id), name), consumer, bytes, decode));
+    }
+    let name = MarkName::parse("before-the-release").unwrap();
+    let mark = Mark { number: 7, at: Millis::new(1 << 41), offsets: vec![(TOPIC, 1 << 40)] };
+    let bytes = rows::mark::encode(&name, &mark);
+    let decode = |bytes: &[u8]| rows::mark::decode(7, bytes);
+    all.extend(Example::row((RowKey::Mark(SUBSCRIPTION, 7), ""), (name, mark), bytes, decode));
+    all
+}
+
+fn system_rows() -> Vec<Example> {
+    let mut all = Vec::new();
+    let node = node_record();
+    all.extend(Example::plain_row((RowKey::Node(node.node), ""), node));
+    let view = NamespaceView {
+        id: NamespaceId::new(2),
+        name: namespace(),
+        groups: vec![GroupId::new(3), GroupId::new(300)],
+        revision: 301,
+    };
+    all.extend(Example::plain_row((RowKey::Namespace(view.id), ""), view));
+    let placement = Placement {
+        group: GroupId::new(300),
+        namespace: NamespaceId::new(2),
+        initial_voters: vec![Voter { node: NodeId::new(1), incarnation: Incarnation::new(1 << 60) }],
+        nodes: vec![NodeId::new(1), NodeId::new(300)],
+    };
+    let key = RowKey::Placement(placement.group);
+    all.extend(Example::plain_row((key, ""), placement));
+    all
+}
+
+pub(super) fn examples() -> Vec<Example> {
+    [group_rows(), topic_rows(), subscription_rows(), system_rows()].into_iter().flatten().collect()
+}

@@ -1,0 +1,447 @@
+//! Examples of the operations and answers for sessions, shards and messages, and of the values inside them.
+
+use super::Example;
+use crate::codec::entry;
+use crate::config::backlog::{BacklogLimit, WhenFull};
+use crate::config::backoff::Backoff;
+use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
+use crate::config::{DeadLetterLimits, SubscriptionConfig, SubscriptionKind, TopicConfig};
+use crate::message::options::{KeyHash, Label, MessageOptions};
+use crate::message::provenance::DeathReason;
+use crate::op::applied::{Answer, Appended, Deliver, Discarded, Effect, LeaseRun, SettleResult};
+use crate::op::batch::{Batch, Envelope, Origin};
+use crate::op::publishes::Publishes;
+use crate::op::settlement::{Settlement, Verdict};
+use crate::op::{
+    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, DeadLetterRange, Match, MergeSource, MergedBlock,
+    NodeRecord, Op, Publish, PublishRun, RetainedRun, RunLocation, RunRef, SeekTo, Start,
+};
+use crate::op_error::OpError;
+use crate::sessions::SessionKind;
+use crate::sessions::producers::Producer;
+use crate::shard::Holding;
+use bytes::Bytes;
+use quorate_types::{
+    BootId, ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName, MatchRule, Millis,
+    NamespaceId, NamespaceName, NodeId, ProducerName, Reason, Refusal, Selector, SessionId, ShardPlace,
+    Shards, Subject, SubscriptionId, SubscriptionName, TopicId, TopicName,
+};
+use std::time::Duration;
+
+pub(super) fn topic(name: &str) -> TopicName {
+    TopicName::parse(name).unwrap()
+}
+
+pub(super) fn subscription() -> SubscriptionName {
+    SubscriptionName::parse("billing").unwrap()
+}
+
+pub(super) fn namespace() -> NamespaceName {
+    NamespaceName::parse("shop").unwrap()
+}
+
+pub(super) fn node_record() -> NodeRecord {
+    NodeRecord {
+        node: NodeId::new(3),
+        incarnation: Incarnation::new(1 << 60),
+        peer_address: "node3:7421".to_owned(),
+        client_address: "node3:7411".to_owned(),
+    }
+}
+
+pub(super) fn consumer() -> ConsumerId {
+    ConsumerId { session: SessionId::new(300), number: 7 }
+}
+
+pub(super) fn label() -> Label {
+    Label { key: KeyHash::of(b"customer 7"), priority: 9, expires: Millis::new(1 << 42) }
+}
+
+pub(super) fn topic_config() -> TopicConfig {
+    TopicConfig {
+        retention_age: Some(Duration::from_millis(86_400_001)),
+        retention_bytes: Some(1 << 40),
+        ttl: Some(Duration::from_secs(60)),
+        alternate_topic: Some(topic("rest")),
+        compacted: true,
+        message_id_window: Some(Duration::from_secs(3_600)),
+        spread_by_key: true,
+    }
+}
+
+pub(super) fn subscription_config() -> SubscriptionConfig {
+    SubscriptionConfig {
+        lease_timeout: Duration::from_secs(30),
+        max_attempts: Some(5),
+        backoff: Backoff::Exponential { first: Duration::from_millis(10), max: Duration::from_secs(60) },
+        dead_letter_topic: Some(topic("dead")),
+        dead_letters: DeadLetterLimits {
+            age: Duration::from_secs(86_400),
+            messages_max: 1_000,
+            bytes_max: 1 << 20,
+        },
+        dead_letter_expired: true,
+        backlog: BacklogLimit {
+            messages_max: Some(1_000),
+            bytes_max: Some(1 << 30),
+            when_full: WhenFull::DeadLetterOldest,
+        },
+        priorities: true,
+        kind: SubscriptionKind::KeyShared,
+    }
+}
+
+pub(super) fn selector() -> Selector {
+    let pairs =
+        [("kind".to_owned(), Bytes::from_static(&[0, 255])), ("land".to_owned(), Bytes::from_static(b"at"))];
+    Selector {
+        filter: Filter::parse("orders.*.packed").unwrap(),
+        headers: Some(HeaderMatch::new(MatchRule::Any, pairs).unwrap()),
+    }
+}
+
+fn options() -> MessageOptions {
+    MessageOptions {
+        key: KeyHash::of(b"customer 7"),
+        message_id: KeyHash::of(b"order 1"),
+        tombstone: true,
+        priority: 9,
+        ttl_ms: 60_000,
+        deliver_at: Millis::new(1 << 41),
+        delay_ms: 5_000,
+    }
+}
+
+fn publish(name: &str, options: MessageOptions) -> Publish {
+    let run = |subject: &str, count, options| PublishRun {
+        subject: Subject::parse(subject).unwrap(),
+        count,
+        options,
+    };
+    Publish {
+        topic: topic(name),
+        runs: vec![run("orders.7.packed", 3, options), run("", 1, MessageOptions::default())],
+        fragment_bytes: 70_000,
+        message_bytes_max: 300,
+        create_topic: true,
+        mandatory: true,
+    }
+}
+
+fn settlement(verdict: Verdict) -> Settlement {
+    Settlement { first: 70_000, last: 70_009, attempt: 2, verdict }
+}
+
+fn session_ops() -> Vec<Op> {
+    let producer = ProducerName::parse("ingest").unwrap();
+    vec![
+        Op::OpenNodeSession { node: NodeId::new(3), boot: BootId::new(300) },
+        Op::OpenSession { owner: KeyHash::of(b"anna"), timeout: Duration::from_millis(30_500) },
+        Op::OpenProducer {
+            producer: producer.clone(),
+            instance: Some([7; 16]),
+            timeout: Duration::from_secs(3_600),
+            owner: KeyHash::of(b"anna"),
+        },
+        Op::DeleteProducer { producer },
+        Op::CloseSession { session: SessionId::new(300) },
+        Op::ExpireNode { session: SessionId::new(301) },
+        Op::Tick,
+        Op::RaiseVersion { to: 2 },
+    ]
+}
+
+fn metadata_ops() -> Vec<Op> {
+    let mark = MarkName::parse("before-the-release").unwrap();
+    let filter = Filter::parse("orders.#").unwrap();
+    vec![
+        Op::CreateTopic { topic: topic("orders"), config: topic_config() },
+        Op::ConfigureTopic {
+            topic: topic("orders"),
+            settings: vec![TopicSetting::Ttl(None)],
+            mode: ConfigureMode::DryRun,
+        },
+        Op::ConfigureSubscription {
+            subscription: subscription(),
+            settings: vec![SubscriptionSetting::MaxAttempts(Some(5))],
+            mode: ConfigureMode::AllowDeletion,
+        },
+        Op::DeleteTopic { topic: topic("orders") },
+        Op::CreateSubscription {
+            subscription: subscription(),
+            config: subscription_config(),
+            create_topic: true,
+        },
+        Op::DeleteSubscription { subscription: subscription() },
+        Op::Bind {
+            topic: topic("orders"),
+            subscription: subscription(),
+            selectors: vec![selector(), Selector::from(filter.clone())],
+            start: Start::Time(Millis::new(1 << 41)),
+            create_topic: true,
+        },
+        Op::Unbind { topic: topic("orders"), subscription: subscription(), selector: selector() },
+        Op::BindTopic { from: topic("orders"), to: topic("archive"), filters: vec![filter.clone()] },
+        Op::UnbindTopic { from: topic("orders"), to: topic("archive"), filter },
+        Op::Purge { subscription: subscription() },
+        Op::Cancel { topic: topic("orders"), offset: 70_000 },
+        Op::Seek { subscription: subscription(), to: SeekTo::Start(Start::Offset(7)) },
+        Op::Mark { subscription: subscription(), mark: mark.clone() },
+        Op::DeleteMark { subscription: subscription(), mark },
+        Op::Redrive {
+            subscription: subscription(),
+            numbers: vec![DeadLetterRange { first: 300, last: 70_000 }],
+        },
+        Op::RedriveToOrigin { subscription: subscription(), positions: vec![DeadLetterRange::ALL] },
+        Op::Discard { subscription: subscription(), numbers: vec![DeadLetterRange::ALL] },
+        Op::CloseShard { revision: 300 },
+        Op::OpenShard { revision: 301, place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() } },
+    ]
+}
+
+fn message_ops() -> Vec<Op> {
+    let publishes =
+        || Publishes::new(&[publish("orders", options()), publish("rest", MessageOptions::default())]);
+    let identity = ConsumerIdentity { token: [9; 16], epoch: 1 << 40 };
+    let settle = CommitSettle {
+        subscription: subscription(),
+        token: [9; 16],
+        epoch: 1 << 40,
+        settlements: vec![settlement(Verdict::Ack)],
+    };
+    vec![
+        Op::Publish(publish("orders", options())),
+        Op::PublishEach(publishes()),
+        Op::Commit(Box::new(Commit { settles: vec![settle], publishes: publishes(), must_store: true })),
+        Op::Attach {
+            consumer: consumer(),
+            subscription: subscription(),
+            credit: 1_000,
+            priority: -7,
+            identity: Some(identity),
+        },
+        Op::Detach { consumer: consumer(), written: 70_000 },
+        Op::SetCredit { consumer: consumer(), credit: 10 },
+        Op::Settle {
+            consumer: consumer(),
+            settlements: vec![settlement(Verdict::Ack), settlement(Verdict::NackAfter { delay_ms: 300 })],
+        },
+        Op::Backfill {
+            topic: TopicId::new(4),
+            subscription: SubscriptionId::new(5),
+            version: 6,
+            from: 300,
+            to: 70_000,
+            matches: vec![Match { offset: 301, count: 2, options: options() }],
+        },
+        Op::Compact {
+            blocks: vec![CompactedBlock {
+                topic: TopicId::new(4),
+                first: 300,
+                index: 70_000,
+                runs: vec![RetainedRun { offset: 301, count: 2, fragment_bytes: 600 }],
+                unsettled: vec![RunRef {
+                    subscription: SubscriptionId::new(5),
+                    location: RunLocation::Dead(7),
+                }],
+            }],
+        },
+        Op::MergeBlocks {
+            blocks: vec![MergedBlock {
+                topic: TopicId::new(4),
+                first: 300,
+                parts: vec![MergeSource { index: 70_000, count: 2 }],
+                fragment_bytes: 600,
+            }],
+        },
+    ]
+}
+
+fn system_ops() -> Vec<Op> {
+    vec![
+        Op::FormCluster { nodes: vec![node_record()] },
+        Op::RegisterNode { node: node_record() },
+        Op::CreateNamespace { namespace: namespace(), shards: 4 },
+        Op::CancelNamespaceDeletion { namespace: namespace(), id: NamespaceId::new(2) },
+        Op::DeleteNamespace { namespace: namespace(), id: NamespaceId::new(2), revision: 300 },
+    ]
+}
+
+fn discarded() -> Vec<Discarded> {
+    vec![Discarded { first: 1, count: 2 }]
+}
+
+fn appended() -> Appended {
+    let duplicate_of = Some(LogId { term: 2, index: 70_000 });
+    Appended { first_offset: 300, count: 4, routed: 2, duplicate_of, discarded: discarded() }
+}
+
+fn answers() -> Vec<Answer> {
+    let log_id = LogId { term: 3, index: 70_000 };
+    vec![
+        Answer::Done,
+        Answer::SessionOpened { session: SessionId::new(300) },
+        Answer::ProducerOpened { session: SessionId::new(300), epoch: 7, last_sequence: 70_000 },
+        Answer::Published {
+            first_offset: 300,
+            count: 4,
+            routed: 2,
+            log_id,
+            duplicate: true,
+            discarded: discarded(),
+        },
+        Answer::PublishedEach {
+            outcomes: vec![Ok(appended()), Err(OpError::TopicNotFound("orders".to_owned()))],
+            log_id,
+        },
+        Answer::Committed { appended: vec![appended()], log_id },
+        Answer::Settled { results: vec![SettleResult { settled: 300, stale: 1 }] },
+        Answer::Purged { messages: 70_000 },
+        Answer::Configured(Deletion { messages: 300, bytes: 70_000 }),
+        Answer::Cancelled { subscriptions: 2 },
+        Answer::NamespaceCreated {
+            id: NamespaceId::new(2),
+            groups: vec![GroupId::new(3), GroupId::new(300)],
+            revision: 7,
+        },
+        Answer::DeadLetters { messages: 300, remaining: Some(DeadLetterRange { first: 301, last: 70_000 }) },
+    ]
+}
+
+fn effects() -> Vec<Effect> {
+    let run = LeaseRun {
+        position: 70_000,
+        topic: TopicId::new(4),
+        offset: 300,
+        count: 10,
+        attempt: 2,
+        granted_before: 1 << 40,
+    };
+    vec![
+        Effect::Deliver(Deliver { node: NodeId::new(3), consumer: consumer(), runs: vec![run] }),
+        Effect::CloseConsumer {
+            node: NodeId::new(3),
+            consumer: consumer(),
+            refusal: OpError::NodeExpired(NodeId::new(3)),
+        },
+        Effect::DropBlock { index: 70_000 },
+        Effect::PlacementChanged,
+    ]
+}
+
+/// Examples of the values inside operations and rows.
+fn nested_values() -> Vec<Example> {
+    let second = Duration::from_secs(1);
+    let starts = [Start::Latest, Start::Offset(300), Start::Time(Millis::new(1 << 41))];
+    let mark = MarkName::parse("noon").unwrap();
+    let verdicts = [
+        Verdict::Ack,
+        Verdict::Nack,
+        Verdict::Reject,
+        Verdict::NackAfter { delay_ms: 300 },
+        Verdict::Extend,
+        Verdict::Release,
+    ];
+    let backoffs = [
+        Backoff::None,
+        Backoff::Fixed { delay: second },
+        Backoff::Linear { step: second, max: 5 * second },
+        Backoff::Exponential { first: second, max: 5 * second },
+    ];
+    let full = [WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterOldest];
+    let kinds = [
+        SubscriptionKind::Shared,
+        SubscriptionKind::Exclusive,
+        SubscriptionKind::Failover,
+        SubscriptionKind::KeyShared,
+    ];
+    let deaths =
+        [DeathReason::Rejected, DeathReason::MaxAttempts, DeathReason::Expired, DeathReason::BacklogFull];
+    let producer = Producer {
+        name: ProducerName::parse("ingest").unwrap(),
+        timeout: second,
+        epoch: 300,
+        instance: Some([7; 16]),
+        first_session: SessionId::new(1),
+        previous: Some((SessionId::new(2), Some([8; 16]))),
+        owner: KeyHash::of(b"anna"),
+    };
+    let session_kinds = [
+        SessionKind::Client { owner: KeyHash::of(b"anna"), timeout: second },
+        SessionKind::Node { node: NodeId::new(3), boot: BootId::new(300) },
+        SessionKind::Producer(Box::new(producer)),
+    ];
+    let mut all =
+        vec![Example::value("label", "full", label()), Example::value("label", "plain", Label::default())];
+    all.extend(starts.map(|start| Example::variant("start", start)));
+    all.extend([SeekTo::Start(Start::Latest), SeekTo::Mark(mark)].map(|to| Example::variant("seek", to)));
+    all.extend(verdicts.map(|verdict| Example::variant("verdict", verdict)));
+    all.extend(backoffs.map(|backoff| Example::variant("backoff", backoff)));
+    all.extend(full.map(|when| Example::variant("when_full", when)));
+    all.extend(kinds.map(|kind| Example::variant("subscription_kind", kind)));
+    all.extend([MatchRule::All, MatchRule::Any].map(|rule| Example::variant("match_rule", rule)));
+    all.extend(
+        [Holding::One, Holding::Isolated, Holding::Several].map(|held| Example::variant("holding", held)),
+    );
+    all.extend(
+        [RunLocation::Queued(300), RunLocation::Dead(7)].map(|place| Example::variant("run_place", place)),
+    );
+    all.extend(deaths.map(|death| Example::variant("death", death)));
+    all.extend(session_kinds.map(|party| Example::variant("party", party)));
+    all.extend(
+        [Kind::Refused, Kind::Retryable, Kind::Fatal].map(|kind| Example::variant("kind_of_reason", kind)),
+    );
+    all
+}
+
+fn settings() -> Vec<Example> {
+    let modes = [ConfigureMode::KeepMessages, ConfigureMode::AllowDeletion, ConfigureMode::DryRun];
+    let mut all = Vec::from(modes.map(|mode| Example::variant("configure_mode", mode)));
+    let of_topic = topic_config().into_settings().into_iter();
+    all.extend(of_topic.map(|setting| Example::variant("topic_setting", setting)));
+    let of_subscription = subscription_config().into_settings().into_iter();
+    all.extend(of_subscription.map(|setting| Example::variant("subscription_setting", setting)));
+    all
+}
+
+/// Examples of the containers around operations and answers: envelopes, replies, refusals and log entries.
+fn containers() -> Vec<Example> {
+    let session = Origin::Session { session: SessionId::new(300), sequence: 70_000 };
+    let tick = Envelope { origin: Origin::Leader, op: Op::Tick };
+    let detach = Envelope { origin: session, op: Op::Detach { consumer: consumer(), written: 1 } };
+    let batch = Batch {
+        timestamp: Millis::new(1 << 41),
+        ops: vec![tick.clone(), detach.clone()],
+        block: Bytes::from_static(b"payloads"),
+    };
+    let refusal = Refusal::new(Reason::TopicNotFound, "topic orders does not exist");
+    let mut all = vec![
+        Example::variant("origin", session),
+        Example::variant("origin", Origin::Leader),
+        Example::value("refusal", "TOPIC_NOT_FOUND", refusal.clone()),
+    ];
+    for (name, envelope) in [("leader", tick), ("session", detach)] {
+        let bytes = entry::encode_envelope(&envelope).to_vec();
+        all.push(Example::with_codec(("envelope", name.to_owned()), envelope, bytes, entry::decode_envelope));
+    }
+    for (name, reply) in [("done", Ok(Answer::Done)), ("refused", Err(refusal))] {
+        let bytes = entry::encode_reply(&reply).to_vec();
+        all.push(Example::with_codec(("reply", name.to_owned()), reply, bytes, entry::decode_reply));
+    }
+    let bytes = entry::encode(&batch).to_vec();
+    let decode = |bytes: &[u8]| entry::decode(Bytes::copy_from_slice(bytes));
+    all.push(Example::with_codec(("entry", "batch".to_owned()), batch, bytes, decode));
+    all.extend(Reason::ALL.iter().map(|reason| Example::value("reason", reason.code(), *reason)));
+    all
+}
+
+pub(super) fn examples() -> Vec<Example> {
+    let ops = [session_ops(), metadata_ops(), message_ops(), system_ops()];
+    let mut all: Vec<Example> = ops.into_iter().flatten().map(|op| Example::variant("op", op)).collect();
+    all.extend(answers().into_iter().map(|answer| Example::variant("answer", answer)));
+    all.extend(effects().into_iter().map(|effect| Example::variant("effect", effect)));
+    all.extend(nested_values());
+    all.extend(settings());
+    all.extend(containers());
+    all
+}

@@ -1,0 +1,91 @@
+//! Lists the variants of every enum that is stored or sent, so that a test can check that each has an example.
+
+use crate::backup::{NamespaceRestore, RestoreStep};
+use crate::config::SubscriptionKind;
+use crate::config::backlog::WhenFull;
+use crate::config::backoff::Backoff;
+use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
+use crate::message::provenance::DeathReason;
+use crate::op::applied::{Answer, Effect};
+use crate::op::batch::Origin;
+use crate::op::settlement::Verdict;
+use crate::op::{Op, RunLocation, SeekTo, Start};
+use crate::rows::RowKey;
+use crate::sessions::SessionKind;
+use crate::shard::Holding;
+use crate::system::quota::QuotaTarget;
+use crate::system::users::AccessChange;
+use quorate_types::{Kind, MatchRule, Permission};
+
+/// An enum whose variants are encoded by their position.
+pub(super) trait Variants {
+    /// The names of all variants, in their order.
+    const NAMES: &'static [&'static str];
+
+    /// The name of this variant.
+    fn variant(&self) -> &'static str;
+}
+
+/// Implements [`Variants`]. The match has no wildcard arm, so a new variant does not compile until it is listed.
+macro_rules! variants {
+    ($($kind:literal $enum:ident { $($variant:ident)+ })+) => {
+        $(impl Variants for $enum {
+            const NAMES: &'static [&'static str] = &[$(stringify!($variant)),+];
+
+            fn variant(&self) -> &'static str {
+                match self {
+                    $(Self::$variant { .. } => stringify!($variant),)+
+                }
+            }
+        })+
+
+        /// The variants of each kind of example.
+        pub(super) fn all() -> Vec<(&'static str, &'static [&'static str])> {
+            vec![$(($kind, <$enum as Variants>::NAMES)),+]
+        }
+    };
+}
+
+variants! {
+    "op" Op {
+        OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode Tick CreateTopic ConfigureTopic DeleteTopic
+        CreateSubscription DeleteSubscription Bind Unbind BindTopic UnbindTopic Backfill Compact Purge Cancel Seek Mark DeleteMark
+        CloseShard OpenShard Publish PublishEach Commit Attach Detach SetCredit Settle FormCluster RegisterNode CreateNamespace
+        CancelNamespaceDeletion DeleteNamespace RaiseVersion MergeBlocks Restore RestoreNamespace Access PutQuota DeleteQuota JoinNode RemoveNode
+        ForgetNode MoveGroup GroupMoved BeginDrain EndDrain Redrive RedriveToOrigin Discard ConfigureSubscription
+    }
+    "answer" Answer {
+        Done SessionOpened ProducerOpened Published PublishedEach Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
+        Configured
+    }
+    "key" RowKey {
+        Meta Limits Session ReplyPage Topic Binding Block Subscription MessagePage Consumer Node Namespace Placement Backfill ShardStatus Mark
+        ExpiredProducers TopicBinding MessageIds KeyIndex Timestamps Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
+        FencedProducers Superseded DeadLetters
+    }
+    "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged }
+    "origin" Origin { Session Leader }
+    "start" Start { Latest Offset Time }
+    "seek" SeekTo { Start Mark }
+    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release }
+    "holding" Holding { One Isolated Several }
+    "run_place" RunLocation { Queued Dead }
+    "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
+    "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow }
+    "subscription_setting" SubscriptionSetting {
+        LeaseTimeout MaxAttempts Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
+        BacklogMessagesMax BacklogBytesMax WhenFull
+    }
+    "backoff" Backoff { None Fixed Linear Exponential }
+    "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest }
+    "subscription_kind" SubscriptionKind { Shared Exclusive Failover KeyShared }
+    "match_rule" MatchRule { All Any }
+    "death" DeathReason { Rejected MaxAttempts Expired BacklogFull }
+    "party" SessionKind { Client Node Producer }
+    "kind_of_reason" Kind { Refused Retryable Fatal }
+    "restore_step" RestoreStep { Begin Rows Blocks End }
+    "namespace_restore" NamespaceRestore { Begin Open Abort }
+    "access" AccessChange { CreateUser ChangeUser DeleteUser PutRole DeleteRole }
+    "quota_of" QuotaTarget { Namespace User }
+    "permission" Permission { Publish Consume Configure Administer }
+}

@@ -1,0 +1,344 @@
+//! [`Machine`], the state machine of one Raft group. It handles what all groups share (sessions, log time, the hash
+//! chain and the version) and passes every other operation to its [`Shard`] or [`System`].
+
+use crate::codec;
+use crate::op::Op;
+use crate::op::applied::{Applied, Effect, Reply};
+use crate::op::batch::{Batch, Envelope, Origin};
+use crate::op_error::OpError;
+use crate::rows::RowKey;
+use crate::rows::dirty::DirtyRows;
+use crate::sessions::producers::ProducerView;
+use crate::sessions::reply_cache::EncodedReply;
+use crate::sessions::{Admission, Sessions};
+use crate::shard::{Context, Shard, Violation};
+use crate::system::System;
+use hash_chain::AppliedBatch;
+use quorate_types::{BootId, GroupId, Limits, LogId, Millis, NodeId, ProducerName, SessionId, simulation};
+
+mod dispatch;
+mod hash_chain;
+mod load;
+mod steps;
+
+/// The session that a node has with the group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeSession {
+    /// The id of the session.
+    pub session: SessionId,
+    /// The node that owns the session.
+    pub node: NodeId,
+    /// The boot (process start) of the node that opened the session.
+    pub boot: BootId,
+}
+
+/// The part of the state that depends on the kind of group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum GroupState {
+    Shard(Box<Shard>),
+    System(Box<System>),
+}
+
+/// The replicated state of one group.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    group: GroupId,
+    applied: Option<LogId>,
+    now: Millis,
+    hash: u64,
+    /// See [`Self::version`].
+    version: u32,
+    pub(crate) sessions: Sessions,
+    state: GroupState,
+    limits: Limits,
+    /// Rows that changed since the last [`Self::take_changes`].
+    dirty: DirtyRows,
+}
+
+impl Machine {
+    /// The newest version of the state machine that this binary supports. Each group has its own version
+    /// ([`Self::version`]), so that its replicas make the same decisions while their nodes run different binaries.
+    pub const VERSION: u32 = 2;
+    /// The version of a new group. Its leader raises it ([`Op::RaiseVersion`]) once all nodes of the group support a
+    /// newer one.
+    ///
+    /// No decision depends on the version yet: this version behaves like [`Self::VERSION`]. New groups start below the
+    /// newest version so that every cluster test covers the step that all groups take after an upgrade.
+    pub const VERSION_FIRST: u32 = 1;
+
+    /// Creates the state before the first log entry, with the default limits.
+    #[must_use]
+    pub fn new(group: GroupId) -> Self {
+        Self::with_limits(group, Limits::default())
+    }
+
+    /// Creates the state before the first log entry, with the given limits. The limits are replicated state: all
+    /// replicas of a group must start with the same values.
+    #[must_use]
+    pub fn with_limits(group: GroupId, limits: Limits) -> Self {
+        let state = if group == GroupId::SYSTEM {
+            GroupState::System(Box::default())
+        } else {
+            GroupState::Shard(Box::default())
+        };
+        let mut dirty = DirtyRows::default();
+        dirty.extend([RowKey::Meta, RowKey::Limits]);
+        Self {
+            group,
+            applied: None,
+            now: Millis::default(),
+            hash: 0,
+            version: Self::VERSION_FIRST,
+            sessions: Sessions::default(),
+            state,
+            limits,
+            dirty,
+        }
+    }
+
+    /// Applies all operations of one committed log entry, in order. Never panics, whatever the batch contains.
+    pub fn apply(&mut self, id: LogId, batch: &Batch) -> Applied {
+        self.now = self.now.max(batch.timestamp);
+        let mut dirty = std::mem::take(&mut self.dirty);
+        let limits = self.limits.clone();
+        let mut ctx = Context::new(id, self.now, &limits, &mut dirty);
+        ctx.block_bytes = u32::try_from(batch.block.len()).unwrap_or(u32::MAX);
+        let mut fragment = fragments_fill_block(batch).then_some(0u32);
+        let mut replies = Vec::with_capacity(batch.ops.len());
+        for envelope in &batch.ops {
+            replies.push(self.apply_operation(envelope, fragment, &mut ctx));
+            let bytes = u32::try_from(envelope.op.fragment_bytes()).ok();
+            fragment = fragment.and_then(|at| at.checked_add(bytes?));
+        }
+        let has_block = !batch.block.is_empty();
+        match &mut self.state {
+            GroupState::Shard(shard) => shard.finish_entry(has_block, &mut ctx),
+            GroupState::System(_) if has_block => ctx.effects.push(Effect::DropBlock { index: id.index }),
+            GroupState::System(_) => {}
+        }
+        let (finished, encoded) = (std::mem::take(&mut ctx.finished), std::mem::take(&mut ctx.replies));
+        let applied = Applied { replies, effects: ctx.into_effects(), finished };
+        self.dirty = dirty;
+        self.advance(id, Some(AppliedBatch { batch, applied: &applied, replies: &encoded }));
+        applied
+    }
+
+    /// Records a log entry that belongs to Raft itself (blank or membership). Only the applied log id and the hash
+    /// chain change.
+    pub fn skip(&mut self, id: LogId) {
+        self.advance(id, None);
+    }
+
+    /// The Raft group that this state belongs to.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// The id of the last applied log entry.
+    #[must_use]
+    pub fn applied(&self) -> Option<LogId> {
+        self.applied
+    }
+
+    /// Log time: the highest timestamp of the batches applied so far.
+    #[must_use]
+    pub fn now(&self) -> Millis {
+        self.now
+    }
+
+    /// The hash chain over all applied entries. It is equal on replicas that have applied the same entries.
+    #[must_use]
+    pub fn hash(&self) -> u64 {
+        self.hash
+    }
+
+    /// The version of the state machine that the group has agreed on.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Advances log time to `at_least`, unless it is already later.
+    pub(crate) fn advance_time_to(&mut self, at_least: Millis) {
+        self.now = self.now.max(at_least);
+    }
+
+    pub(crate) fn set_version(&mut self, version: u32) {
+        self.version = version;
+    }
+
+    /// The limits that this group enforces.
+    #[must_use]
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    /// The log time at which a tick next has work to do. Equal to [`Self::now`] if work is due already.
+    #[must_use]
+    pub fn next_due(&self) -> Option<Millis> {
+        let state_due =
+            self.shard().map_or_else(|| self.system().and_then(System::next_due), Shard::next_due);
+        [state_due, self.sessions.next_expiry()].into_iter().flatten().min().map(|at| at.max(self.now))
+    }
+
+    /// Indexes of the log entries whose blocks are still needed, in ascending order.
+    #[must_use]
+    pub fn live_blocks(&self) -> Vec<u64> {
+        self.shard().map(Shard::live_blocks).unwrap_or_default()
+    }
+
+    /// The state of the shard; `None` for the system group.
+    #[must_use]
+    pub fn shard(&self) -> Option<&Shard> {
+        match &self.state {
+            GroupState::Shard(shard) => Some(shard),
+            GroupState::System(_) => None,
+        }
+    }
+
+    pub(crate) fn shard_mut(&mut self) -> Option<&mut Shard> {
+        match &mut self.state {
+            GroupState::Shard(shard) => Some(shard),
+            GroupState::System(_) => None,
+        }
+    }
+
+    /// The state of the system group; `None` for a shard.
+    #[must_use]
+    pub fn system(&self) -> Option<&System> {
+        match &self.state {
+            GroupState::System(system) => Some(system),
+            GroupState::Shard(_) => None,
+        }
+    }
+
+    pub(crate) fn system_mut(&mut self) -> Option<&mut System> {
+        match &mut self.state {
+            GroupState::System(system) => Some(system),
+            GroupState::Shard(_) => None,
+        }
+    }
+
+    /// The sessions of all nodes, ordered by node id.
+    #[must_use]
+    pub fn node_sessions(&self) -> Vec<NodeSession> {
+        let sessions = self.sessions.node_sessions();
+        sessions.map(|(node, session, boot)| NodeSession { session, node, boot }).collect()
+    }
+
+    /// The id of the most recently opened session of any kind. Ids increase and are never reused, so the meaning of a
+    /// lower id never changes.
+    #[must_use]
+    pub fn last_session(&self) -> SessionId {
+        SessionId::new(self.sessions.last_id)
+    }
+
+    /// All producers, ordered by name.
+    pub fn producers(&self) -> impl Iterator<Item = ProducerView> {
+        self.sessions.producers.sessions().filter_map(|id| self.view_producer(id))
+    }
+
+    /// Looks up a producer by name.
+    #[must_use]
+    pub fn producer(&self, name: &ProducerName) -> Option<ProducerView> {
+        self.sessions.producers.by_name(name).and_then(|id| self.view_producer(id))
+    }
+
+    fn view_producer(&self, id: SessionId) -> Option<ProducerView> {
+        let session = self.sessions.get(id)?;
+        let producer = session.producer()?;
+        Some(ProducerView {
+            name: producer.name.clone(),
+            session: id,
+            epoch: producer.epoch,
+            last_sequence: session.last_sequence,
+            last_active: session.last_active,
+            timeout: producer.timeout,
+        })
+    }
+
+    /// Checks all invariants by scanning the entire state, and returns the violations. Intended for tests and
+    /// diagnosis.
+    #[must_use]
+    pub fn check(&self) -> Vec<Violation> {
+        let producers = self.sessions.inconsistent_producers();
+        let producers =
+            producers.map(|id| Violation(format!("the producer index does not match session {id}")));
+        producers.chain(self.shard().map(|shard| shard.check(self.now())).unwrap_or_default()).collect()
+    }
+
+    /// Checks only the invariants that are cheap to check, and returns the violations. [`Self::check`] checks all
+    /// invariants.
+    #[must_use]
+    pub fn violations(&self) -> Vec<Violation> {
+        self.shard().map(Shard::violations).unwrap_or_default()
+    }
+
+    fn apply_operation(
+        &mut self,
+        envelope: &Envelope,
+        fragment: Option<u32>,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let (session, admission) = match envelope.origin {
+            Origin::Session { session, sequence } => {
+                (Some(session), self.sessions.admit(session, sequence, ctx.limits.reply_cache_entries_max))
+            }
+            _ => (None, Admission::Next),
+        };
+        let (reply, session_to_update) = match admission {
+            Admission::Reply(reply) => (reply, None),
+            // The entry has used up its work budget, which bounds how long other operations wait. This refusal does not
+            // consume the sequence number, so the node can send the operation again.
+            Admission::Next if !ctx.begin_operation() => (Err(entry_budget_exhausted()), None),
+            Admission::Next => (self.execute_if_allowed(&envelope.op, session, fragment, ctx), session),
+        };
+        let begin = ctx.replies.len();
+        codec::append(&mut ctx.replies, &reply);
+        if let Some(session) = session_to_update {
+            let encoded = EncodedReply { reply: &reply, bytes: &ctx.replies[begin..] };
+            self.sessions.record_reply(session, encoded, ctx.now, ctx.limits, ctx.dirty);
+        }
+        reply
+    }
+
+    fn execute_if_allowed(
+        &mut self,
+        op: &Op,
+        origin: Option<SessionId>,
+        fragment: Option<u32>,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        if self.shard().is_some_and(Shard::is_restoring) && !op.is_allowed_during_restore() {
+            return Err(OpError::NamespaceRestoring);
+        }
+        ctx.count_steps(self.base_steps(op));
+        self.execute(op, origin, fragment, ctx)
+    }
+
+    /// Ends a node's session and detaches its consumers.
+    pub(crate) fn end_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context<'_>) {
+        self.sessions.end(session, ctx.dirty);
+        if let Some(shard) = self.shard_mut() {
+            shard.close_session_consumers(session, reason, ctx);
+        }
+    }
+
+    fn advance(&mut self, id: LogId, outcome: Option<AppliedBatch<'_>>) {
+        self.hash = hash_chain::next(self.hash, id, outcome);
+        self.applied = Some(id);
+        self.dirty.insert(RowKey::Meta);
+    }
+}
+
+fn entry_budget_exhausted() -> OpError {
+    simulation::reached("operation put off for the work of its entry");
+    OpError::EntryBudgetExhausted
+}
+
+/// Whether the fragment lengths that the operations declare add up to the length of the batch's block.
+fn fragments_fill_block(batch: &Batch) -> bool {
+    let fragments = batch.ops.iter().map(|e| e.op.fragment_bytes());
+    fragments.sum::<u64>() == batch.block.len() as u64 && u32::try_from(batch.block.len()).is_ok()
+}

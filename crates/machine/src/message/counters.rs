@@ -1,0 +1,50 @@
+//! The message counters of a subscription, which account for every message that was ever routed to it.
+
+use serde::{Deserialize, Serialize};
+
+/// Exact message counts of one subscription. After every log entry, each routed message is counted in exactly one state
+/// (see [`Self::is_conserved`]).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageCounters {
+    /// All messages that were ever routed to the subscription.
+    pub routed: u64,
+    /// Messages that are waiting for a consumer.
+    pub ready: u64,
+    /// Messages that are leased to a consumer.
+    pub leased: u64,
+    /// Messages that are waiting for their delivery time.
+    pub delayed: u64,
+    /// Dead letters that the subscription retains until they are redriven or discarded.
+    pub dead: u64,
+    /// Messages that a consumer acked.
+    pub acked: u64,
+    /// Messages whose time to live ended.
+    pub expired: u64,
+    /// Messages that were moved to a dead-letter topic.
+    pub dead_lettered: u64,
+    /// Messages that failed and were not retained as dead letters, and dead letters that exceeded their maximum age.
+    pub dropped: u64,
+    /// Messages that were removed by a purge or a seek, discarded, or deleted with their topic.
+    pub purged: u64,
+    /// Deliveries that ended with a nack or without a settlement. Not a state, so [`Self::is_conserved`] ignores it.
+    pub redelivered: u64,
+}
+
+impl MessageCounters {
+    /// Whether the counts of all states add up to `routed`.
+    #[must_use]
+    pub fn is_conserved(&self) -> bool {
+        let states = [
+            self.ready,
+            self.leased,
+            self.delayed,
+            self.dead,
+            self.acked,
+            self.expired,
+            self.dead_lettered,
+            self.dropped,
+            self.purged,
+        ];
+        states.iter().try_fold(0u64, |sum, n| sum.checked_add(*n)) == Some(self.routed)
+    }
+}

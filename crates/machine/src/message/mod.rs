@@ -1,0 +1,7 @@
+//! Data about messages: their options, their provenance, and how they left their subscriptions.
+
+pub(crate) mod counters;
+pub(crate) mod finished;
+pub(crate) mod history;
+pub(crate) mod options;
+pub(crate) mod provenance;

@@ -1,0 +1,272 @@
+//! Per-message options that a publisher can set (key, id, priority, times), and the subset that a subscription stores.
+
+use crate::op_error::InvalidMessage;
+use bytes::BufMut;
+use quorate_types::Millis;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The options of a message. All messages of a run have the same options. The default sets none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageOptions {
+    /// Hash of the message's key.
+    pub key: KeyHash,
+    /// Hash of the id that the publisher gave the message, for topics that deduplicate
+    /// ([`crate::TopicConfig::message_id_window`]).
+    pub message_id: KeyHash,
+    /// Whether the message has a key and an empty payload. In a compacted topic such a message deletes its key.
+    pub tombstone: bool,
+    /// The priority, from 0 to [`Self::PRIORITY_MAX`]. Ignored by subscriptions without priorities.
+    pub priority: u8,
+    /// The time to live in milliseconds, counted from the earliest delivery time. 0 means no limit.
+    pub ttl_ms: u64,
+    /// The earliest delivery time. 0 means immediately.
+    pub deliver_at: Millis,
+    /// The delay between storing and delivering the message, in milliseconds. If `deliver_at` is also set, the later
+    /// time applies.
+    pub delay_ms: u64,
+}
+
+/// A 128-bit hash of a message key or message id. The state machine treats values with the same hash as equal; an
+/// accidental collision is practically impossible.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct KeyHash(u64, u64);
+
+/// The options that a subscription stores with each run of messages. Options that the subscription does not use are
+/// left at their defaults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Label {
+    /// The key, in key-shared subscriptions.
+    pub(crate) key: KeyHash,
+    /// The priority, in subscriptions with priorities.
+    pub(crate) priority: u8,
+    /// The log time at which the messages expire. 0 means never.
+    pub(crate) expires: Millis,
+}
+
+impl Label {
+    /// A copy of the label without an expiry time.
+    pub(crate) fn without_expiry(self) -> Self {
+        Self { expires: Millis::default(), ..self }
+    }
+}
+
+impl KeyHash {
+    /// The value for a message without a key.
+    pub const NONE: Self = Self(0, 0);
+
+    /// Hashes a key. The empty key yields [`Self::NONE`].
+    #[must_use]
+    pub fn of(key: &[u8]) -> Self {
+        if key.is_empty() {
+            return Self::NONE;
+        }
+        let hash = xxh3_128(key);
+        let half = |half: u128| u64::try_from(half & u128::from(u64::MAX)).unwrap_or_default();
+        let (low, high) = (half(hash), half(hash >> 64));
+        // A non-empty key must never hash to `NONE`.
+        Self(low | u64::from(low == 0 && high == 0), high)
+    }
+
+    /// The low 64 bits, which select the key's shard in a topic that is spread by key.
+    pub(crate) fn low(self) -> u64 {
+        self.0
+    }
+
+    /// Whether this is the hash of a key, and not [`Self::NONE`].
+    #[must_use]
+    pub fn is_some(self) -> bool {
+        self != Self::NONE
+    }
+}
+
+// Flags that say which options an encoded run contains.
+const KEY: u8 = 1;
+const PRIORITY: u8 = 2;
+const TTL: u8 = 4;
+const DELIVER_AT: u8 = 8;
+const DELAY: u8 = 16;
+const MESSAGE_ID: u8 = 32;
+const TOMBSTONE: u8 = 64;
+
+impl MessageOptions {
+    /// The highest priority.
+    pub const PRIORITY_MAX: u8 = 9;
+    /// The longest delivery delay: about a year.
+    pub const DELAY_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+
+    /// Whether no option is set.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether a time to live, a delivery time or a delay is set. Routing has to take these into account.
+    #[must_use]
+    pub fn has_timing(&self) -> bool {
+        self.ttl_ms > 0 || self.deliver_at > Millis::default() || self.delay_ms > 0
+    }
+
+    /// The earliest delivery time of a message that was stored at `stored`.
+    pub(crate) fn delivery_time(&self, stored: Millis) -> Millis {
+        stored.after(Duration::from_millis(self.delay_ms)).max(self.deliver_at)
+    }
+
+    /// The label of a message that was stored at `stored`. The shorter of the message's own time to live and
+    /// `topic_ttl` applies.
+    pub(crate) fn label(&self, stored: Millis, topic_ttl: Option<Duration>) -> Label {
+        let own = Some(Duration::from_millis(self.ttl_ms)).filter(|ttl| !ttl.is_zero());
+        let ttl = own.into_iter().chain(topic_ttl).min();
+        let expires = ttl.map_or(Millis::default(), |ttl| self.delivery_time(stored).after(ttl));
+        Label { key: self.key, priority: self.priority, expires }
+    }
+
+    /// Checks the priority and the delivery time.
+    pub(crate) fn check(&self, now: Millis) -> Result<(), InvalidMessage> {
+        if self.priority > Self::PRIORITY_MAX {
+            let (priority, max) = (self.priority, Self::PRIORITY_MAX);
+            return Err(InvalidMessage::Priority { priority, max });
+        }
+        if self.delivery_time(now) > now.after(Self::DELAY_MAX) {
+            let max_days = Self::DELAY_MAX.as_secs() / (24 * 60 * 60);
+            return Err(InvalidMessage::Delay { max_days });
+        }
+        Ok(())
+    }
+
+    /// Appends the encoding: `[flags u8]`, followed by those of these fields that are set: `[key u64 u64][message id
+    /// u64 u64][priority u8][ttl u64][deliver at u64][delay u64]`. A tombstone is only a flag.
+    pub(crate) fn append(&self, out: &mut Vec<u8>) {
+        let flags = [
+            (self.key.is_some(), KEY),
+            (self.message_id.is_some(), MESSAGE_ID),
+            (self.tombstone, TOMBSTONE),
+            (self.priority > 0, PRIORITY),
+            (self.ttl_ms > 0, TTL),
+            (self.deliver_at > Millis::default(), DELIVER_AT),
+            (self.delay_ms > 0, DELAY),
+        ];
+        let flag_bits = flags.iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, flag)| all | flag);
+        out.put_u8(flag_bits);
+        for (_, hash) in
+            [(KEY, self.key), (MESSAGE_ID, self.message_id)].iter().filter(|(flag, _)| flag_bits & flag > 0)
+        {
+            out.put_u64_le(hash.0);
+            out.put_u64_le(hash.1);
+        }
+        if flag_bits & PRIORITY > 0 {
+            out.put_u8(self.priority);
+        }
+        let times = [(TTL, self.ttl_ms), (DELIVER_AT, self.deliver_at.get()), (DELAY, self.delay_ms)];
+        times.iter().filter(|(flag, _)| flag_bits & flag > 0).for_each(|(_, ms)| out.put_u64_le(*ms));
+    }
+
+    /// Decodes what [`Self::append`] wrote and advances `bytes` past it. Returns `None` if the bytes are malformed.
+    pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let flag_bits = take_byte(bytes)?;
+        if flag_bits == 0 {
+            return Some(Self::default());
+        }
+        let mut number = |flag| if flag_bits & flag > 0 { take_u64(bytes) } else { Some(0) };
+        let key = KeyHash(number(KEY)?, number(KEY)?);
+        let message_id = KeyHash(number(MESSAGE_ID)?, number(MESSAGE_ID)?);
+        let priority = if flag_bits & PRIORITY > 0 { take_byte(bytes)? } else { 0 };
+        let mut number = |flag| if flag_bits & flag > 0 { take_u64(bytes) } else { Some(0) };
+        let (ttl_ms, deliver_at, delay_ms) = (number(TTL)?, Millis::new(number(DELIVER_AT)?), number(DELAY)?);
+        let tombstone = flag_bits & TOMBSTONE > 0;
+        (flag_bits < 2 * TOMBSTONE).then_some(Self {
+            tombstone,
+            key,
+            message_id,
+            priority,
+            ttl_ms,
+            deliver_at,
+            delay_ms,
+        })
+    }
+}
+
+fn take_byte(bytes: &mut &[u8]) -> Option<u8> {
+    let (byte, rest) = bytes.split_first()?;
+    *bytes = rest;
+    Some(*byte)
+}
+
+fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    *bytes = rest;
+    Some(u64::from_le_bytes(*number))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn options() -> impl Strategy<Value = MessageOptions> {
+        let number = || prop_oneof![Just(0u64), Just(1), any::<u64>()];
+        let key = prop_oneof![Just(KeyHash::NONE), any::<u64>().prop_map(|n| KeyHash::of(&n.to_le_bytes()))];
+        let key = key.boxed();
+        (key.clone(), key, 0u8..12, number(), number(), number()).prop_map(
+            |(key, message_id, priority, ttl_ms, at, delay_ms)| {
+                let deliver_at = Millis::new(at);
+                MessageOptions {
+                    key,
+                    message_id,
+                    tombstone: priority > 10,
+                    priority,
+                    ttl_ms,
+                    deliver_at,
+                    delay_ms,
+                }
+            },
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn options_survive_the_round_trip(options in options(), rest: Vec<u8>) {
+            let mut bytes = Vec::new();
+            options.append(&mut bytes);
+            let alone = bytes.len();
+            prop_assert_eq!(options.is_default(), bytes == [0]);
+            bytes.extend(&rest);
+            let mut left = &bytes[..];
+            prop_assert_eq!(MessageOptions::decode(&mut left), Some(options));
+            prop_assert_eq!(left, &rest[..]);
+            prop_assert_eq!(MessageOptions::decode(&mut &bytes[..alone - 1]), None);
+        }
+    }
+
+    #[test]
+    fn ttl_starts_at_delivery_time_and_the_shorter_ttl_applies() {
+        let ms = Millis::new;
+        let options = MessageOptions { ttl_ms: 10, deliver_at: ms(105), delay_ms: 3, ..Default::default() };
+        assert_eq!((options.delivery_time(ms(100)), options.delivery_time(ms(104))), (ms(105), ms(107)));
+        let expires = |options: MessageOptions, ttl| {
+            options.label(ms(100), Some(Duration::from_millis(ttl)).filter(|ttl| !ttl.is_zero())).expires
+        };
+        assert_eq!([0, 7, 20].map(|ttl| expires(options, ttl)), [115, 112, 115].map(ms));
+        assert_eq!([0, 7].map(|ttl| expires(MessageOptions::default(), ttl)), [0, 107].map(ms));
+    }
+
+    #[test]
+    fn excessive_priority_or_delay_is_refused() {
+        let plain = MessageOptions::default();
+        let now = Millis::new(1_000);
+        assert_eq!(MessageOptions { priority: 9, ttl_ms: u64::MAX, ..plain }.check(now), Ok(()));
+        assert!(MessageOptions { priority: 10, ..plain }.check(now).is_err());
+        let latest = now.after(MessageOptions::DELAY_MAX);
+        assert_eq!(MessageOptions { deliver_at: latest, ..plain }.check(now), Ok(()));
+        assert!(MessageOptions { deliver_at: Millis::new(latest.get() + 1), ..plain }.check(now).is_err());
+        assert!(MessageOptions { delay_ms: u64::MAX, ..plain }.check(now).is_err());
+    }
+
+    #[test]
+    fn keys_have_distinct_hashes_and_the_empty_key_is_none() {
+        assert_eq!(KeyHash::of(b""), KeyHash::NONE);
+        assert!(KeyHash::of(b"a").is_some() && KeyHash::of(b"a") != KeyHash::of(b"b"));
+        assert_eq!(KeyHash::of(b"a"), KeyHash::of(b"a"));
+    }
+}

@@ -1,0 +1,138 @@
+//! The provenance of messages that a topic received from another topic, by forwarding or as dead letters.
+//!
+//! A *death* records that a subscription dead-lettered a message, like RabbitMQ's `x-death` header.
+
+use quorate_types::{Millis, SubscriptionName, TopicName};
+use serde::{Deserialize, Serialize};
+
+/// Where messages were first stored. It applies to all messages of a block that refers to another topic's block.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Provenance {
+    /// The topic that the messages were published to. It may have been deleted since.
+    pub topic: TopicName,
+    /// The offset of the first message in that topic. The other messages have consecutive offsets.
+    pub offset: u64,
+    /// The log time at which the messages were stored in that topic.
+    pub stored: Millis,
+    /// The deaths of dead letters, newest first: one per subscription and reason, and at most [`Self::DEATHS_MAX`].
+    /// Empty for forwarded messages.
+    pub deaths: Vec<Death>,
+}
+
+/// A record that a subscription dead-lettered a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Death {
+    /// The subscription that dead-lettered the message.
+    pub subscription: SubscriptionName,
+    /// Why the message was dead-lettered.
+    pub reason: DeathReason,
+    /// Number of delivery attempts before the most recent death.
+    pub attempts: u32,
+    /// Number of times that this subscription dead-lettered the message for this reason.
+    pub count: u32,
+    /// The log time of the most recent death.
+    pub at: Millis,
+    /// The topic from which the subscription received the message.
+    pub topic: TopicName,
+}
+
+impl Provenance {
+    /// The most deaths that are remembered. The oldest are forgotten.
+    pub const DEATHS_MAX: usize = 64;
+
+    /// The newest death; `None` for forwarded messages.
+    #[must_use]
+    pub fn death(&self) -> Option<&Death> {
+        self.deaths.first()
+    }
+
+    /// Adds a death, which is newer than all others.
+    pub(crate) fn add_death(&mut self, death: &Death) {
+        let same = |known: &Death| (&known.subscription, known.reason) == (&death.subscription, death.reason);
+        let before = self.deaths.iter().position(same).map(|at| self.deaths.remove(at));
+        let count = before.map_or(0, |before| before.count).saturating_add(death.count);
+        self.deaths.insert(0, Death { count, ..death.clone() });
+        self.deaths.truncate(Self::DEATHS_MAX);
+    }
+
+    /// Whether routing the message to `subscription` would continue an automatic dead-letter cycle: the message died
+    /// there before, and neither that death nor a later one was a rejection by a consumer. RabbitMQ ends cycles by the
+    /// same rule.
+    pub(crate) fn is_cycle(&self, subscription: &SubscriptionName) -> bool {
+        let here = self.deaths.iter().position(|death| death.subscription == *subscription);
+        let since = here.and_then(|here| self.deaths.get(..=here));
+        since.is_some_and(|since| since.iter().all(|death| death.reason != DeathReason::Rejected))
+    }
+}
+
+/// Why a subscription dead-lettered a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeathReason {
+    /// A consumer rejected the message.
+    Rejected,
+    /// The message used up the subscription's maximum number of delivery attempts.
+    MaxAttempts,
+    /// The message's time to live ended before it was acked.
+    Expired,
+    /// The subscription exceeded its backlog limit, and this was its oldest message.
+    BacklogFull,
+}
+
+impl DeathReason {
+    /// The stable name of the reason.
+    #[must_use]
+    pub const fn code(self) -> &'static str {
+        match self {
+            Self::Rejected => "rejected",
+            Self::MaxAttempts => "max_attempts",
+            Self::Expired => "expired",
+            Self::BacklogFull => "backlog_full",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add_death(provenance: &mut Provenance, subscription: &str, reason: DeathReason) {
+        let subscription = SubscriptionName::parse(subscription).unwrap();
+        let (topic, at) = (provenance.topic.clone(), Millis::new(1));
+        provenance.add_death(&Death { subscription, reason, attempts: 1, count: 1, at, topic });
+    }
+
+    fn without_deaths() -> Provenance {
+        let topic = TopicName::parse("t").unwrap();
+        Provenance { topic, offset: 0, stored: Millis::default(), deaths: Vec::new() }
+    }
+
+    #[test]
+    fn repeated_death_is_counted_and_becomes_the_newest() {
+        let mut provenance = without_deaths();
+        for subscription in ["a", "b", "a"] {
+            add_death(&mut provenance, subscription, DeathReason::Expired);
+        }
+        add_death(&mut provenance, "b", DeathReason::Rejected);
+        let deaths: Vec<_> =
+            provenance.deaths.iter().map(|d| (d.subscription.as_str(), d.reason, d.count)).collect();
+        let expected =
+            [("b", DeathReason::Rejected, 1), ("a", DeathReason::Expired, 2), ("b", DeathReason::Expired, 1)];
+        assert_eq!(deaths, expected);
+        (0..100).for_each(|n| add_death(&mut provenance, &format!("s{n}"), DeathReason::Expired));
+        assert_eq!(provenance.deaths.len(), Provenance::DEATHS_MAX);
+    }
+
+    #[test]
+    fn cycle_without_a_rejection_is_detected() {
+        let is_cycle =
+            |provenance: &Provenance, name| provenance.is_cycle(&SubscriptionName::parse(name).unwrap());
+        let mut provenance = without_deaths();
+        assert!(!is_cycle(&provenance, "work"));
+        add_death(&mut provenance, "work", DeathReason::Rejected);
+        add_death(&mut provenance, "wait", DeathReason::Expired);
+        assert!(!is_cycle(&provenance, "work"), "a rejection followed by a delay is a retry, not a cycle");
+        assert!(is_cycle(&provenance, "wait"));
+        add_death(&mut provenance, "work", DeathReason::Expired);
+        assert!(is_cycle(&provenance, "work") && is_cycle(&provenance, "wait"));
+    }
+}

@@ -1,0 +1,211 @@
+//! The result of applying a batch: replies for the proposers, effects for the nodes, and the messages that were
+//! finished.
+
+use crate::backup::ContentHash;
+use crate::config::settings::Deletion;
+use crate::message::finished::FinishedRun;
+use crate::op::DeadLetterRange;
+use crate::op_error::OpError;
+use quorate_types::{ConsumerId, GroupId, LogId, NamespaceId, NodeId, Refusal, SessionId, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// The result of applying one log entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Applied {
+    /// One reply per operation of the batch, in order.
+    pub replies: Vec<Reply>,
+    /// Actions for the nodes, in order. Effects are only hints: a node that missed some compares the replicated state
+    /// with its connections instead.
+    pub effects: Vec<Effect>,
+    /// The messages that left their subscriptions permanently, in order. Informational only, and not part of the hash
+    /// chain.
+    pub finished: Vec<FinishedRun>,
+}
+
+/// The answer to an operation, or the reason why it was refused.
+pub type Reply = Result<Answer, OpError>;
+
+/// A [`Reply`] whose error was converted into a reason code and a message. Nodes pass replies to each other in this form,
+/// which also holds their own refusals. It is never part of the replicated state.
+pub type RenderedReply = Result<Answer, Refusal>;
+
+/// The result of a successful operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Answer {
+    /// The operation succeeded, or had taken effect already.
+    Done,
+    /// The answer to `OpenNodeSession` and `OpenSession`.
+    SessionOpened {
+        /// The id of the new session. Its first sequence number is 1.
+        session: SessionId,
+    },
+    /// The answer to `OpenProducer`.
+    ProducerOpened {
+        /// The producer's current session.
+        session: SessionId,
+        /// Number of times that the producer was opened since it was created, starting at 1.
+        epoch: u64,
+        /// The sequence number of the producer's last operation, or 0 if there is none. The next operation uses this
+        /// number plus 1.
+        last_sequence: u64,
+    },
+    /// The answer to `Publish`.
+    Published {
+        /// The offset of the first message. The other messages have consecutive offsets.
+        first_offset: u64,
+        /// Number of messages.
+        count: u32,
+        /// Number of subscriptions that received at least one message. Subscriptions that are backfilling the topic
+        /// receive theirs later.
+        routed: u32,
+        /// The id of the log entry that holds the messages.
+        log_id: LogId,
+        /// Whether the message id had been published before. If so, the other fields repeat the original result.
+        duplicate: bool,
+        /// See [`Appended::discarded`].
+        discarded: Vec<Discarded>,
+    },
+    /// The answer to `PublishEach`.
+    PublishedEach {
+        /// The result of each publish, in order.
+        outcomes: Vec<Result<Appended, OpError>>,
+        /// The id of the log entry.
+        log_id: LogId,
+    },
+    /// The answer to `Commit`: all settlements and publishes were applied.
+    Committed {
+        /// The result of each publish, in order.
+        appended: Vec<Appended>,
+        /// The id of the log entry.
+        log_id: LogId,
+    },
+    /// The answer to `Settle`.
+    Settled {
+        /// One result per settlement, in order.
+        results: Vec<SettleResult>,
+    },
+    /// The answer to `Purge` and `Seek`.
+    Purged {
+        /// Number of purged messages: all ready and delayed messages, and for a seek also the leased ones. If they span
+        /// more blocks than one entry may process, later ticks remove the rest, but none of them is delivered.
+        messages: u64,
+    },
+    /// The answer to `Cancel`.
+    Cancelled {
+        /// Number of subscriptions that the message was removed from. They count it as purged.
+        subscriptions: u32,
+    },
+    /// The answer to `CreateNamespace`, to `CancelNamespaceDeletion` and to the start of a restore.
+    NamespaceCreated {
+        /// The id of the namespace.
+        id: NamespaceId,
+        /// The Raft group of each shard, in shard order.
+        groups: Vec<GroupId>,
+        /// The current revision of the namespace, at which the proposer must open its shards.
+        revision: u64,
+    },
+    /// The answer to `Restore`.
+    Restored {
+        /// The number of the next step.
+        next: u64,
+        /// The hash of all rows that have been restored so far.
+        hash: ContentHash,
+    },
+    /// The answer to `Redrive`, `RedriveToOrigin` and `Discard`.
+    DeadLetters {
+        /// Number of messages that were redriven or discarded.
+        messages: u64,
+        /// The unprocessed part of the range in which the operation stopped early. All later ranges are unprocessed
+        /// too. Messages that are dead-lettered after this request are excluded. `None` if all ranges were processed.
+        remaining: Option<DeadLetterRange>,
+    },
+    /// The answer to `ConfigureTopic` and `ConfigureSubscription`.
+    Configured(Deletion),
+}
+
+/// Consecutive messages of a publish that were stored nowhere: no subscription matched them, and no topic that they reached
+/// retains them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Discarded {
+    /// The index of the first message within the publish, from 0.
+    pub first: u32,
+    /// Number of messages.
+    pub count: u32,
+}
+
+/// The result of one publish.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Appended {
+    /// The offset of the first message. The other messages have consecutive offsets.
+    pub first_offset: u64,
+    /// Number of messages.
+    pub count: u32,
+    /// Number of subscriptions that received at least one message.
+    pub routed: u32,
+    /// The log entry that first published this message id, if the publish is a duplicate. The other fields then repeat
+    /// the original result.
+    pub duplicate_of: Option<LogId>,
+    /// Messages that were stored nowhere, in order.
+    pub discarded: Vec<Discarded>,
+}
+
+/// The result of one settlement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettleResult {
+    /// Number of messages that were settled as requested.
+    pub settled: u64,
+    /// Number of messages that the consumer does not hold in the given attempt. They are unchanged.
+    pub stale: u64,
+}
+
+/// An action that a node takes after a log entry is applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Effect {
+    /// Send leased messages to a consumer that is attached to `node`.
+    Deliver(Deliver),
+    /// Close the stream of a consumer that the state machine has detached.
+    CloseConsumer {
+        /// The node that the consumer is attached to.
+        node: NodeId,
+        /// The consumer to close.
+        consumer: ConsumerId,
+        /// The reason to send to the consumer.
+        refusal: OpError,
+    },
+    /// Release the block of a log entry: no subscription and no retention needs its payloads any more.
+    DropBlock {
+        /// The index of the log entry.
+        index: u64,
+    },
+    /// Nodes, namespaces, placement, users, roles or quotas changed (system group only).
+    PlacementChanged,
+}
+
+/// Leases granted to one consumer by one entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deliver {
+    /// The node that the consumer is attached to.
+    pub node: NodeId,
+    /// The consumer that receives the messages.
+    pub consumer: ConsumerId,
+    /// The leased runs, in the order in which they were granted, which is the order of their positions.
+    pub runs: Vec<LeaseRun>,
+}
+
+/// Consecutive messages of one topic, leased together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRun {
+    /// The position of the first message. Positions number the messages of a subscription from 0, across all its
+    /// topics, in the order in which they were routed to it.
+    pub position: u64,
+    /// The topic of the messages.
+    pub topic: TopicId,
+    /// The offset of the first message in the topic. The other messages have consecutive offsets.
+    pub offset: u64,
+    /// Number of messages.
+    pub count: u64,
+    /// The delivery attempt, from 1.
+    pub attempt: u32,
+    /// Number of messages that were granted to the consumer before this run, since it attached (see `Detach::written`).
+    pub granted_before: u64,
+}

@@ -1,0 +1,378 @@
+//! [`Publishes`]: a list of publishes to several topics, kept in encoded form.
+//!
+//! An operation for a thousand topics is buffered by the gateway, forwarded, written, hashed and sent to every replica,
+//! but its content is only needed where it is built and where it is applied. As a single byte string it costs one copy
+//! at each stage. As a thousand values with their own names and lists it would cost more than storing the messages.
+//!
+//! ```text
+//! publish = [topic length u8][flags u8][fragment length u32][largest message u32][length of runs u32][topic][runs]
+//! run     = [subject length u8][count u32][subject][options]
+//! ```
+//! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
+//! Flag 1 is `create_topic` and flag 2 is `mandatory`.
+
+use crate::message::options::MessageOptions;
+use crate::op::{Publish, PublishRun};
+use bytes::{BufMut, Bytes};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use thiserror::Error;
+
+const PUBLISH_HEADER_BYTES: usize = 14;
+const RUN_HEADER_BYTES: usize = 5;
+const CREATE_TOPIC: u8 = 1;
+const MANDATORY: u8 = 2;
+
+/// An ordered list of encoded publishes.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Bytes", into = "Bytes")]
+pub struct Publishes {
+    bytes: Bytes,
+    /// Number of publishes. This field and the following ones are derived from `bytes`.
+    count: u64,
+    messages: u64,
+    fragment_bytes: u64,
+}
+
+/// Builds [`Publishes`] by encoding one publish at a time.
+#[derive(Debug, Default)]
+pub struct PublishesBuilder {
+    bytes: Vec<u8>,
+    /// The totals so far. Its `bytes` field stays empty.
+    totals: Publishes,
+}
+
+/// The error for bytes that are not a valid encoding of [`Publishes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the publishes are malformed")]
+pub struct MalformedPublishes;
+
+/// A borrowed view of a [`Publish`] or of one element of [`Publishes`].
+#[derive(Clone, Copy, Debug)]
+pub struct PublishView<'a> {
+    /// The topic to publish to. The name has not necessarily been validated.
+    pub topic: &'a str,
+    /// The messages in order.
+    pub runs: Runs<'a>,
+    /// See [`Publish::fragment_bytes`].
+    pub fragment_bytes: u32,
+    /// See [`Publish::message_bytes_max`].
+    pub message_bytes_max: u32,
+    /// See [`Publish::create_topic`].
+    pub create_topic: bool,
+    /// See [`Publish::mandatory`].
+    pub mandatory: bool,
+}
+
+/// Consecutive messages with the same subject and options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RunView<'a> {
+    /// The subject (routing key) of the messages.
+    pub subject: &'a str,
+    /// Number of messages.
+    pub count: u32,
+    /// The options of the messages.
+    pub options: MessageOptions,
+}
+
+/// An iterator over the runs of a publish, in any of their representations.
+#[derive(Clone, Copy, Debug)]
+pub enum Runs<'a> {
+    /// The runs of a [`Publish`].
+    Plain(&'a [PublishRun]),
+    /// Encoded runs, concatenated.
+    Encoded(&'a [u8]),
+    /// Runs that were selected from other runs.
+    Listed(&'a [RunView<'a>]),
+}
+
+impl Publishes {
+    /// Encodes publishes.
+    #[must_use]
+    pub fn new<'a>(publishes: impl IntoIterator<Item = &'a Publish>) -> Self {
+        let mut builder = PublishesBuilder::default();
+        publishes.into_iter().for_each(|publish| builder.push(&publish.view()));
+        builder.build()
+    }
+
+    /// Iterates over the publishes in order.
+    pub fn iter(&self) -> impl Iterator<Item = PublishView<'_>> {
+        let mut rest = &self.bytes[..];
+        // Decoding cannot fail here: malformed bytes are refused on construction.
+        std::iter::from_fn(move || next_publish(&mut rest))
+    }
+
+    /// Number of publishes.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Total number of messages.
+    #[must_use]
+    pub fn messages(&self) -> u64 {
+        self.messages
+    }
+
+    /// Total length of the publishes' fragments in the block, in bytes.
+    #[must_use]
+    pub fn fragment_bytes(&self) -> u64 {
+        self.fragment_bytes
+    }
+
+    /// The size that is checked against the limit: the number of messages or of publishes, whichever is greater. A
+    /// publish without messages also causes work.
+    pub(crate) fn size(&self) -> u64 {
+        self.messages().max(self.count())
+    }
+
+    /// Size of the encoding, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn add_to_totals(&mut self, publish: &PublishView<'_>) {
+        self.count += 1;
+        self.messages = self.messages.saturating_add(publish.count());
+        self.fragment_bytes += u64::from(publish.fragment_bytes);
+    }
+}
+
+impl PublishesBuilder {
+    /// Appends a publish. Its topic name and its subjects must be valid.
+    pub fn push(&mut self, publish: &PublishView<'_>) {
+        // The length of a valid name or subject fits in one byte, and a publish is far smaller than 4 GiB.
+        let byte = |text: &str| {
+            debug_assert!(text.len() <= usize::from(u8::MAX), "name or subject is too long: {text}");
+            u8::try_from(text.len()).unwrap_or(u8::MAX)
+        };
+        let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
+        let bytes = &mut self.bytes;
+        bytes.put_u8(byte(publish.topic));
+        bytes.put_u8(create | if publish.mandatory { MANDATORY } else { 0 });
+        bytes.put_u32_le(publish.fragment_bytes);
+        bytes.put_u32_le(publish.message_bytes_max);
+        let length_at = bytes.len();
+        bytes.put_u32_le(0);
+        bytes.put_slice(publish.topic.as_bytes());
+        let begin = bytes.len();
+        for run in publish.runs {
+            bytes.put_u8(byte(run.subject));
+            bytes.put_u32_le(run.count);
+            bytes.put_slice(run.subject.as_bytes());
+            run.options.append(bytes);
+        }
+        let length = u32::try_from(bytes.len() - begin).unwrap_or(u32::MAX);
+        bytes[length_at..][..size_of::<u32>()].copy_from_slice(&length.to_le_bytes());
+        self.totals.add_to_totals(publish);
+    }
+
+    /// Returns the encoded publishes.
+    #[must_use]
+    pub fn build(self) -> Publishes {
+        Publishes { bytes: self.bytes.into(), ..self.totals }
+    }
+}
+
+/// Decodes the next publish and advances `rest` past it. Returns `None` at the end, or if the bytes are malformed.
+fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
+    let ([topic, flags, numbers @ ..], after) = rest.split_first_chunk::<PUBLISH_HEADER_BYTES>()?;
+    let [f0, f1, f2, f3, m0, m1, m2, m3, runs @ ..] = numbers;
+    let (topic, after) = after.split_at_checked(usize::from(*topic))?;
+    let (runs, after) = after.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
+    *rest = after;
+    Some(PublishView {
+        topic: std::str::from_utf8(topic).ok()?,
+        runs: Runs::Encoded(runs),
+        fragment_bytes: u32::from_le_bytes([*f0, *f1, *f2, *f3]),
+        message_bytes_max: u32::from_le_bytes([*m0, *m1, *m2, *m3]),
+        create_topic: flags & CREATE_TOPIC != 0,
+        mandatory: flags & MANDATORY != 0,
+    })
+}
+
+/// Decodes the next run into its subject, count and options, and advances `rest` past it.
+fn next_run<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], u32, MessageOptions)> {
+    let ([subject, count @ ..], after) = rest.split_first_chunk::<RUN_HEADER_BYTES>()?;
+    let (subject, mut after) = after.split_at_checked(usize::from(*subject))?;
+    let options = MessageOptions::decode(&mut after)?;
+    *rest = after;
+    Some((subject, u32::from_le_bytes(*count), options))
+}
+
+impl TryFrom<Bytes> for Publishes {
+    type Error = MalformedPublishes;
+
+    fn try_from(bytes: Bytes) -> Result<Self, MalformedPublishes> {
+        let mut this = Self::default();
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            let publish = next_publish(&mut rest).ok_or(MalformedPublishes)?;
+            let mut runs = publish.runs;
+            runs.by_ref().for_each(drop);
+            if !runs.is_at_end() {
+                return Err(MalformedPublishes);
+            }
+            this.add_to_totals(&publish);
+        }
+        Ok(Self { bytes, ..this })
+    }
+}
+
+impl From<Publishes> for Bytes {
+    fn from(publishes: Publishes) -> Self {
+        publishes.bytes
+    }
+}
+
+impl fmt::Debug for Publishes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+impl PublishView<'_> {
+    /// Number of messages in the publish.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.runs.counts().map(u64::from).sum()
+    }
+}
+
+impl<'a> Runs<'a> {
+    /// Iterates over the number of messages in each run.
+    pub fn counts(mut self) -> impl Iterator<Item = u32> + use<'a> {
+        std::iter::from_fn(move || match &mut self {
+            Self::Plain(runs) => {
+                let (run, rest) = runs.split_first()?;
+                *runs = rest;
+                Some(run.count)
+            }
+            Self::Encoded(bytes) => next_run(bytes).map(|(_, count, _)| count),
+            Self::Listed(runs) => {
+                let (run, rest) = runs.split_first()?;
+                *runs = rest;
+                Some(run.count)
+            }
+        })
+    }
+
+    /// Whether all runs have been consumed. False if iteration stopped at a malformed run.
+    fn is_at_end(&self) -> bool {
+        match self {
+            Self::Plain(runs) => runs.is_empty(),
+            Self::Encoded(bytes) => bytes.is_empty(),
+            Self::Listed(runs) => runs.is_empty(),
+        }
+    }
+}
+
+impl<'a> Iterator for Runs<'a> {
+    type Item = RunView<'a>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::Plain(runs) => {
+                let (run, rest) = runs.split_first()?;
+                *runs = rest;
+                Some(RunView { subject: run.subject.as_str(), count: run.count, options: run.options })
+            }
+            Self::Encoded(bytes) => {
+                let mut rest = *bytes;
+                let (subject, count, options) = next_run(&mut rest)?;
+                let subject = std::str::from_utf8(subject).ok()?;
+                // Advance only on success, so that `is_at_end` can detect a malformed run.
+                *bytes = rest;
+                Some(RunView { subject, count, options })
+            }
+            Self::Listed(runs) => {
+                let (run, rest) = runs.split_first()?;
+                *runs = rest;
+                Some(*run)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use quorate_types::{Subject, TopicName};
+
+    fn publish(topic: &str, runs: &[(&str, u32)], number: u32) -> Publish {
+        let run = |(subject, count): &(&str, u32)| PublishRun {
+            subject: Subject::parse(subject).unwrap(),
+            count: *count,
+            options: MessageOptions { priority: u8::from(*count > 2), ..MessageOptions::default() },
+        };
+        Publish {
+            topic: TopicName::parse(topic).unwrap(),
+            runs: runs.iter().map(run).collect(),
+            fragment_bytes: number,
+            message_bytes_max: number / 2,
+            create_topic: number % 2 == 1,
+            mandatory: number % 3 == 1,
+        }
+    }
+
+    #[test]
+    fn publishes_and_totals_survive_the_round_trip() {
+        let all = [
+            publish("a", &[("x.y", 3), ("", u32::MAX)], u32::MAX),
+            publish("b", &[], 4),
+            publish(&"c".repeat(200), &[(&"s".repeat(255), 1)], 7),
+        ];
+        let publishes = Publishes::new(&all);
+        let seen: Vec<String> =
+            publishes.iter().map(|p| format!("{p:?} {:?}", p.runs.collect::<Vec<_>>())).collect();
+        assert_eq!(seen.len(), 3);
+        for (found, publish) in publishes.iter().zip(&all) {
+            let view = publish.view();
+            assert_eq!(found.runs.collect::<Vec<_>>(), view.runs.collect::<Vec<_>>());
+            let rest = |p: &PublishView<'_>| {
+                (p.topic.to_owned(), p.fragment_bytes, p.message_bytes_max, p.create_topic, p.mandatory)
+            };
+            assert_eq!(rest(&found), rest(&view));
+        }
+        assert_eq!(publishes.count(), 3);
+        assert_eq!(publishes.messages(), u64::from(u32::MAX) + 4);
+        assert_eq!(publishes.fragment_bytes(), u64::from(u32::MAX) + 11);
+        assert_eq!(Publishes::try_from(Bytes::from(publishes.clone())), Ok(publishes));
+    }
+
+    /// Encodes one publish to topic `a` with the given raw bytes as its runs.
+    fn encoded(runs: &[u8]) -> Bytes {
+        let mut bytes = vec![1, 0, 9, 0, 0, 0, 9, 0, 0, 0];
+        bytes.put_u32_le(u32::try_from(runs.len()).unwrap());
+        bytes.put_u8(b'a');
+        bytes.put_slice(runs);
+        bytes.into()
+    }
+
+    #[test]
+    fn non_utf8_subject_is_refused_in_any_run() {
+        let (text, not_utf8) = ([1, 2, 0, 0, 0, b's', 0], [1, 2, 0, 0, 0, 0xFF, 0]);
+        assert_eq!(Publishes::try_from(encoded(&text)).map(|publishes| publishes.messages()), Ok(2));
+        for runs in [[not_utf8, text], [text, not_utf8], [not_utf8, not_utf8]] {
+            assert_eq!(Publishes::try_from(encoded(&runs.concat())), Err(MalformedPublishes));
+        }
+        assert_eq!(Publishes::try_from(encoded(&not_utf8)), Err(MalformedPublishes));
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_bytes_are_refused_or_decoded_completely(bytes: Vec<u8>, runs: Vec<u8>) {
+            for bytes in [Bytes::from(bytes), encoded(&runs)] {
+                let Ok(publishes) = Publishes::try_from(bytes) else { continue };
+                prop_assert_eq!(publishes.iter().count() as u64, publishes.count());
+                prop_assert_eq!(publishes.iter().map(|p| p.count()).sum::<u64>(), publishes.messages());
+                for publish in publishes.iter() {
+                    let read: u64 = publish.runs.map(|run| u64::from(run.count)).sum();
+                    prop_assert_eq!(read, publish.count());
+                }
+            }
+        }
+    }
+}

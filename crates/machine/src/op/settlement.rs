@@ -1,0 +1,77 @@
+//! Settlements: the requests with which a consumer acks, nacks, rejects, releases or extends its leases.
+
+use serde::{Deserialize, Serialize};
+
+/// Applies a verdict to the leased messages at positions `first..=last` of the consumer's subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedSettlement", into = "EncodedSettlement")]
+pub struct Settlement {
+    /// The first position.
+    pub first: u64,
+    /// The last position (inclusive).
+    pub last: u64,
+    /// The attempt in which the messages were delivered, from 1. The settlement is stale for a lease of any other
+    /// attempt.
+    pub attempt: u32,
+    /// The consumer's decision about the messages.
+    pub verdict: Verdict,
+}
+
+impl Settlement {
+    /// The most settlements in one operation. Equal to the largest credit, so that each message can be settled
+    /// separately.
+    pub const PER_OP_MAX: usize = 10_000;
+}
+
+/// The encoding of a settlement in the log. It stores a length instead of the last position to save space: many
+/// subscriptions settle each message, mostly in short ranges.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct EncodedSettlement {
+    first: u64,
+    /// Number of positions after the first. Wraps around if the range ends before it begins; such a range is refused
+    /// when it is applied.
+    additional: u64,
+    attempt: u32,
+    verdict: Verdict,
+}
+
+impl From<Settlement> for EncodedSettlement {
+    fn from(Settlement { first, last, attempt, verdict }: Settlement) -> Self {
+        Self { first, additional: last.wrapping_sub(first), attempt, verdict }
+    }
+}
+
+impl From<EncodedSettlement> for Settlement {
+    fn from(EncodedSettlement { first, additional, attempt, verdict }: EncodedSettlement) -> Self {
+        Self { first, last: first.wrapping_add(additional), attempt, verdict }
+    }
+}
+
+/// A consumer's decision about leased messages. An ack, the most common verdict, is encoded in one byte.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// The message was processed and is not delivered again.
+    Ack,
+    /// The message was not processed. It is requeued at its old position and redelivered after the subscription's
+    /// backoff.
+    Nack,
+    /// The message cannot be processed and becomes a dead letter.
+    Reject,
+    /// Like `Nack`, but with an explicit delay instead of the subscription's backoff.
+    NackAfter {
+        /// The delay in milliseconds, at most [`crate::Backoff::DELAY_MAX`]. With 0 the message is ready immediately.
+        delay_ms: u32,
+    },
+    /// The message is still being processed. Its lease is extended to a full lease timeout from now.
+    Extend,
+    /// No application has seen the message. It is ready again immediately, at its old position, and the attempt does
+    /// not count.
+    Release,
+}
+
+impl Verdict {
+    /// Whether the consumer asks for the message to be delivered again.
+    pub(crate) fn requeues_message(self) -> bool {
+        matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release)
+    }
+}

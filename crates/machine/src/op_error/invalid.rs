@@ -1,0 +1,216 @@
+//! The conditions that are reported as `INVALID_ARGUMENT`.
+
+use quorate_types::{
+    ConsumerId, GroupId, NodeId, ProducerName, SessionId, ShardsError, SubscriptionName, TopicName,
+};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// An operation with an invalid argument.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum Invalid {
+    // Operations that reach the wrong group or have the wrong origin.
+    #[error("group 0 holds no topics: send this operation to a shard of the namespace")]
+    NeedsShard,
+    #[error("group {0} is a shard: send this operation to group 0")]
+    NeedsSystemGroup(GroupId),
+    #[error("this operation needs a session and a sequence number")]
+    NeedsSession,
+    #[error("only the leader of the group may propose this operation")]
+    NeedsLeader,
+    #[error("the state machine has no handler for this operation")]
+    UnhandledOperation,
+    #[error("version {version} of the state machine is unknown: the newest version is {newest}")]
+    UnknownVersion { version: u32, newest: u32 },
+
+    // Sessions.
+    #[error("session {session} belongs to node {node} and cannot be closed: it ends when it expires")]
+    CloseNodeSession { session: SessionId, node: NodeId },
+    #[error(
+        "session {session} belongs to producer {producer} and cannot be closed: it ends when the producer expires or is deleted"
+    )]
+    CloseProducerSession { session: SessionId, producer: ProducerName },
+    #[error("session {0} belongs to a client, not to a node: close it instead")]
+    ExpireClientSession(SessionId),
+
+    // Namespaces, topics and subscriptions.
+    #[error("{}", ShardsError(*.0))]
+    ShardCount(u32),
+    #[error("the default namespace has one shard, but the backup has {0}: restore it under another name")]
+    DefaultNamespaceShards(u32),
+    #[error("the cluster has no nodes for the namespace: form the cluster first")]
+    NoNodes,
+    #[error(
+        "the topic name is invalid: use letters, digits, '.', '_' and '-', and do not start with '.' or '-'"
+    )]
+    TopicName,
+    #[error("the time to live of topic {0} is less than 1 ms: choose a longer one, or none")]
+    ZeroTtl(TopicName),
+    #[error("the message id window of topic {0} is less than 1 ms: choose a longer one, or none")]
+    ZeroMessageIdWindow(TopicName),
+    #[error("invalid settings for subscription {subscription}: {problem}")]
+    Setting { subscription: SubscriptionName, problem: InvalidSetting },
+    #[error(
+        "subscription {subscription} cannot be bound to its dead-letter topic {topic}, because it would receive its own dead letters: bind another subscription, or choose another dead-letter topic"
+    )]
+    OwnDeadLetters { subscription: SubscriptionName, topic: TopicName },
+    #[error(
+        "subscription {0} cannot both select by headers and reject publishes when its backlog is full: bind by subject only, or let a full backlog drop its oldest messages"
+    )]
+    HeadersWithRejectPublish(SubscriptionName),
+    #[error(
+        "the scan of offsets {from} to {to} is empty, goes beyond offset {end}, or has matches that are out of order or out of range"
+    )]
+    BackfillMatches { from: u64, to: u64, end: u64 },
+    #[error(
+        "subscription {subscription} is bound to {topics} topics, and a seek to an offset needs exactly one: seek to a time or a mark"
+    )]
+    SeekOffset { subscription: SubscriptionName, topics: usize },
+    #[error("dead letters cannot be listed together with other messages: list them separately")]
+    PeekDeadWithOthers,
+    #[error("ranges of dead letters must be in ascending order and must not overlap")]
+    DeadLetterRanges,
+
+    // Publishing.
+    #[error("the publish names no topic: name at least one")]
+    NoTopics,
+    #[error("the publish to topic {0} has no messages: send at least one")]
+    NoMessages(String),
+    #[error("a message to topic {topic} is invalid: {problem}")]
+    Message { topic: String, problem: InvalidMessage },
+    #[error(
+        "topic {topic} deduplicates by message id, and a publish of {count} messages contains an id: publish each message that has an id separately"
+    )]
+    MessageIdInBatch { topic: String, count: u32 },
+    #[error("the payload sizes of the operations do not add up to the size of the entry's block")]
+    FragmentMismatch,
+    #[error("a fragment of {bytes} bytes is too small for {count} messages")]
+    FragmentTooSmall { bytes: u32, count: u32 },
+    #[error("the commit is empty: it must settle or publish at least one message")]
+    EmptyCommit,
+
+    // Consumers.
+    #[error("the credit is {credit}, but must be 1 to {max}")]
+    Credit { credit: u32, max: u32 },
+    #[error("consumer {0} is already attached: give each consumer its own number")]
+    ConsumerAttached(ConsumerId),
+    #[error(
+        "the consumer cannot attach with epoch {epoch}, because it has already attached with epoch {current}: use a higher epoch"
+    )]
+    StaleEpoch { epoch: u64, current: u64 },
+    #[error("the range {first} to {last} ends before it begins")]
+    ReversedRange { first: u64, last: u64 },
+    #[error(
+        "the delay of a nack is {delay_ms} ms, and the limit is {max_ms} ms (7 days): choose a shorter delay"
+    )]
+    NackDelay { delay_ms: u32, max_ms: u64 },
+
+    // Nodes.
+    #[error("a cluster needs at least one node, and each node needs its own id")]
+    InitialNodes,
+    #[error("a node id must be 1 or more")]
+    ZeroNodeId,
+    #[error("an address of node {node} has {bytes} bytes, and the limit is {max}")]
+    AddressTooLong { node: NodeId, bytes: usize, max: usize },
+    #[error("the zone name has {bytes} bytes, and the limit is {max}")]
+    ZoneTooLong { bytes: usize, max: usize },
+    #[error(
+        "node {0} is not a member of this cluster: start it with the id of a member, or with --join to add it"
+    )]
+    NotAMember(NodeId),
+    #[error("group {0} cannot be moved: name at least one node, and each node only once")]
+    MoveTargets(GroupId),
+
+    // Users, roles and quotas.
+    #[error("the password hash is not a valid argon2id hash")]
+    PasswordHash,
+    #[error("role admin is built in and cannot be changed: choose another name")]
+    AdminRoleChanged,
+    #[error("a grant must list at least one permission, and each permission only once")]
+    GrantPermissions,
+    #[error("a quota needs at least one limit, and no limit may be 0: set a limit, or delete the quota")]
+    EmptyQuota,
+    #[error("the user name of a quota must have 1 to {max} bytes")]
+    QuotaUserName { max: usize },
+}
+
+/// An invalid setting of a subscription, or an invalid combination of settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum InvalidSetting {
+    #[error("the lease timeout is less than 1 ms; choose a longer one")]
+    ZeroLeaseTimeout,
+    #[error("the limit of attempts is 0; allow at least 1, or set no limit")]
+    ZeroAttempts,
+    #[error("priorities would break the key order of a key-shared subscription; choose one of the two")]
+    PrioritiesWithKeyOrder,
+    #[error(
+        "dead letters would be kept for less than 1 ms; choose a longer time, or allow 0 dead letters to drop them"
+    )]
+    ZeroDeadLetterAge,
+    #[error(
+        "the limit of dead letters is 0 bytes; allow at least 1 byte, or allow 0 dead letters to drop them"
+    )]
+    ZeroDeadLetterBytes,
+    #[error(
+        "expired messages would be dead-lettered, but no dead letters are kept; allow at least 1, or name a dead-letter topic"
+    )]
+    ExpiredWithoutDeadLetters,
+    #[error("the backlog limit is 0; allow at least 1, or set no limit")]
+    ZeroBacklog,
+    #[error("an action for a full backlog needs a backlog limit; set a number of messages or bytes")]
+    WhenFullWithoutLimit,
+    #[error(
+        "a full backlog would dead-letter messages, but no dead letters are kept; allow at least 1, or name a dead-letter topic"
+    )]
+    WhenFullWithoutDeadLetters,
+    #[error("the first delay of the backoff is less than 1 ms; choose a longer delay, or no backoff")]
+    ZeroBackoff,
+    #[error(
+        "the backoff is capped at {cap_ms} ms, below its first delay of {first_ms} ms; choose a higher cap"
+    )]
+    BackoffCapTooLow { cap_ms: u64, first_ms: u64 },
+    #[error("the backoff goes up to {cap_ms} ms, and the limit is {max_ms} ms (7 days); choose a lower cap")]
+    BackoffTooLong { cap_ms: u64, max_ms: u64 },
+}
+
+/// An invalid option of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum InvalidMessage {
+    #[error("its priority is {priority}, and the highest priority is {max}")]
+    Priority { priority: u8, max: u8 },
+    #[error("its delivery time is more than {max_days} days away; choose an earlier time")]
+    Delay { max_days: u64 },
+}
+
+/// Why a step of a restore was refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum RestoreError {
+    #[error("another backup is being restored into it")]
+    OtherBackup,
+    #[error("the restore has already begun")]
+    AlreadyBegun,
+    #[error("the restore has not begun")]
+    NotBegun,
+    #[error("step {0} is out of order")]
+    StepOutOfOrder(u64),
+    #[error("a step has more than {max} rows")]
+    StepTooLarge { max: usize },
+    #[error("the shard is not empty")]
+    ShardNotEmpty,
+    #[error("the backup is of another shard")]
+    OtherShard,
+    #[error("the backup has more producers than a shard allows")]
+    TooManyProducers,
+    #[error("the backup has more producers than its header declares")]
+    UndeclaredProducer,
+    #[error("a counter in the header of the backup is too large")]
+    CounterTooLarge,
+    #[error("the payload sizes do not add up to the size of the entry's block")]
+    FragmentMismatch,
+    #[error("the row with the key {0:02x?} is damaged, or was written by a newer version")]
+    UnreadableRow(Vec<u8>),
+    #[error("the row with the key {0:02x?} contradicts other rows of the backup")]
+    ConflictingRow(Vec<u8>),
+    #[error("the rows of the backup do not form a consistent shard")]
+    Inconsistent,
+}

@@ -1,0 +1,93 @@
+//! The conditions that are reported as `LIMIT_REACHED`.
+
+use quorate_types::{ProducerName, SubscriptionName, TopicName};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// A limit that an operation would exceed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum Limit {
+    // Limits of the cluster.
+    #[error("the cluster has reached its limit of {max} nodes: remove a node first")]
+    Nodes { max: usize },
+    #[error("the cluster has reached its limit of {max} namespaces: delete unused namespaces")]
+    Namespaces { max: usize },
+    #[error("the cluster has reached its limit of {max} users: delete unused users")]
+    Users { max: usize },
+    #[error("the cluster has reached its limit of {max} roles: delete unused roles")]
+    Roles { max: usize },
+    #[error("the cluster has reached its limit of {max} quotas: delete unused quotas")]
+    Quotas { max: usize },
+    #[error("a user can have at most {max} roles: assign fewer roles")]
+    RolesOfUser { max: usize },
+    #[error("a role can have at most {max} grants: split it into several roles")]
+    GrantsOfRole { max: usize },
+
+    // Limits of a shard.
+    #[error("the shard has reached its limit of {max} sessions: close some, or wait until idle ones expire")]
+    Sessions { max: u32 },
+    #[error(
+        "this user or address has reached its limit of {max} sessions on the shard: close some, or wait until idle ones expire"
+    )]
+    SessionsOfOwner { max: u32 },
+    #[error("the shard has reached its limit of {max} producers: delete unused producers")]
+    Producers { max: u32 },
+    #[error(
+        "producer {producer} was not created, because this user or address has reached its limit of {max} producers on the shard: delete unused producers"
+    )]
+    ProducersOfOwner { producer: ProducerName, max: u32 },
+    #[error("the shard has reached its limit of {max} topics: delete unused topics")]
+    Topics { max: u32 },
+    #[error("the shard has reached its limit of {max} subscriptions: delete unused subscriptions")]
+    Subscriptions { max: u32 },
+
+    // Limits of a topic or a subscription.
+    #[error("subscription {subscription} has reached its limit of {max} consumers: stop a consumer first")]
+    Consumers { subscription: SubscriptionName, max: u32 },
+    #[error("subscription {subscription} has reached its limit of {max} marks: delete unused marks")]
+    Marks { subscription: SubscriptionName, max: u32 },
+    #[error("subscription {subscription} would have more than {max} bindings: remove unused bindings")]
+    Bindings { subscription: SubscriptionName, max: u32 },
+    #[error("topic {topic} would have more than {max} bindings to other topics: remove unused bindings")]
+    BindingsFromTopic { topic: TopicName, max: u32 },
+    #[error("topic {topic} would have more than {max} bindings from other topics: remove unused bindings")]
+    BindingsToTopic { topic: TopicName, max: u32 },
+    #[error(
+        "messages of topic {topic} would be forwarded to more than {max} topics: bind subscriptions instead of topics"
+    )]
+    TopicsReached { topic: TopicName, max: usize },
+    #[error(
+        "messages of the new topic would be forwarded to more than {max} topics: bind subscriptions instead of topics"
+    )]
+    TopicsReachedFromNew { max: usize },
+    #[error(
+        "topic {topic} has reached its limit of {max} message ids: publish more slowly, or choose a shorter message id window"
+    )]
+    MessageIds { topic: String, max: u32 },
+    #[error(
+        "the compacted topic {topic} would have more than {max} keys: delete keys by publishing empty messages, or use several topics"
+    )]
+    Keys { topic: TopicName, max: u32 },
+
+    // Limits of one request.
+    #[error("the publish to topic {topic} has more than {max} messages: send it in parts")]
+    PublishMessages { topic: String, max: u32 },
+    #[error("the publish to {topics} topics has more than {max} messages: send it in parts")]
+    PublishEachMessages { topics: u64, max: u32 },
+    #[error(
+        "nothing was stored, because routing {count} messages of topic {topic} to their subscriptions is too much work for one request: publish fewer messages at a time, or bind fewer subscriptions"
+    )]
+    PublishWork { topic: String, count: u64 },
+    #[error("the commit has more than {max} messages: commit fewer at a time")]
+    CommitMessages { max: u32 },
+    #[error(
+        "one request can settle at most {ranges_max} ranges that cover {leases_max} leases in total: send it in parts"
+    )]
+    Settlements { ranges_max: usize, leases_max: u64 },
+    #[error("the request selects {ranges} ranges of dead letters, and the limit is {max}: send it in parts")]
+    DeadLetterRanges { ranges: usize, max: usize },
+    #[error(
+        "the backlog of subscription {0} is too large to apply the new limit at once: reduce the backlog first, or lower the limit of messages in several steps"
+    )]
+    BacklogChange(SubscriptionName),
+}

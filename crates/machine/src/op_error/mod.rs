@@ -1,0 +1,406 @@
+//! The conditions under which the state machine refuses an operation, and their messages.
+//!
+//! Replies are replicated state: they are stored in the reply cache and covered by the hash chain. An error therefore
+//! holds only its condition and arguments, and a message can be reworded without a new version of the state machine.
+//! Variants are encoded by their position, so add new ones at the end.
+
+#![allow(missing_docs, reason = "the message of each variant documents the variant and its fields")]
+
+mod invalid;
+mod limit;
+
+pub use invalid::{Invalid, InvalidMessage, InvalidSetting, RestoreError};
+pub use limit::Limit;
+
+use quorate_types::{
+    BootId, ConsumerId, Filter, GroupId, MarkName, NamespaceName, NodeId, ProducerName, Reason, Refusal,
+    RoleName, Selector, SessionId, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
+};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use thiserror::Error;
+
+/// Why the state machine refused an operation. It is the same on every replica.
+///
+/// A node converts it into a [`Refusal`], which has the reason code and the message that a client sees.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum OpError {
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    #[error(transparent)]
+    Limit(#[from] Limit),
+    #[error(transparent)]
+    WrongShard(#[from] WrongShard),
+    #[error("the namespace cannot be restored: {0}; delete the namespace before you try again")]
+    Restore(RestoreError),
+
+    // Sessions and producers.
+    #[error("session {0} has expired or was never opened: open a new session")]
+    SessionNotFound(SessionId),
+    #[error(
+        "operation {sequence} of session {session} arrived before operation {next}: send operation {next} first"
+    )]
+    SequenceGap { session: SessionId, sequence: u64, next: u64 },
+    #[error(
+        "operation {sequence} was already applied, but its result is no longer cached: a session keeps at most its last {window} results"
+    )]
+    ReplyEvicted { sequence: u64, window: u32 },
+    #[error(
+        "the operation was not applied, because earlier operations used up the work limit of the log entry: send it again"
+    )]
+    EntryBudgetExhausted,
+    #[error("boot {boot} of node {node} is not newer than its current boot {current}: use a higher boot id")]
+    StaleBoot { node: NodeId, boot: BootId, current: BootId },
+    #[error("producer {0} does not exist: it was never opened, has expired or was deleted")]
+    ProducerNotFound(ProducerName),
+    #[error(
+        "another instance has since opened producer {producer} with epoch {epoch}: only the newest instance may publish"
+    )]
+    ProducerInstanceFenced { producer: ProducerName, epoch: u64 },
+    #[error(
+        "the producer of session {session} was opened again as session {newest}: only the newest session may publish"
+    )]
+    ProducerReopened { session: SessionId, newest: SessionId },
+    #[error("the producer of session {0} was opened again: only the newest session may publish")]
+    ProducerFenced(SessionId),
+    #[error(
+        "the producer of session {0} has expired or was deleted, and its sequence numbers are forgotten: open it again to start from the beginning"
+    )]
+    ProducerExpired(SessionId),
+
+    // Namespaces.
+    #[error("namespace {0} does not exist")]
+    NamespaceNotFound(NamespaceName),
+    #[error("namespace {0} was deleted while this request was in progress")]
+    NamespaceDeleted(NamespaceName),
+    #[error(
+        "{0} cannot be created, because its namespace is being deleted: create the namespace again first"
+    )]
+    NamespaceClosed(Entity),
+    #[error(
+        "namespace {namespace} already exists with a shard count of {shards}, which cannot be changed: choose another name"
+    )]
+    NamespaceExists { namespace: NamespaceName, shards: usize },
+    #[error(
+        "the namespace is not empty (topics: {topics}, subscriptions: {subscriptions}): delete them first"
+    )]
+    NamespaceNotEmpty { topics: usize, subscriptions: usize },
+    #[error("the default namespace cannot be deleted")]
+    DefaultNamespace,
+    #[error(
+        "deleted topics or subscriptions of the namespace are still being removed: try again in a moment"
+    )]
+    NamespaceCleanupPending,
+    #[error(
+        "the namespace was created again (revision {created}) after its deletion began (revision {deleted}): repeat the deletion if you still want it"
+    )]
+    CreatedDuringDeletion { created: u64, deleted: u64 },
+    #[error(
+        "the deletion of the namespace began (revision {deleted}) after its creation (revision {created}): create it again"
+    )]
+    DeletedDuringCreation { created: u64, deleted: u64 },
+    #[error("the namespace is being restored from a backup: try again when the restore is complete")]
+    NamespaceRestoring,
+    #[error(
+        "the backup cannot be restored, because namespace {0} already exists or was just created again: choose another name"
+    )]
+    RestoreTargetExists(NamespaceName),
+    #[error("the namespace was deleted before its restore was complete: restore it again")]
+    RestoreTargetDeleted,
+    #[error(
+        "the restore cannot be aborted, because it is already complete: delete the namespace again if you do not want it"
+    )]
+    RestoreComplete,
+
+    // Topics, subscriptions and bindings.
+    #[error("topic {0} does not exist")]
+    TopicNotFound(String),
+    #[error("topic {0} already exists with other settings: configure it, or choose another name")]
+    TopicExists(TopicName),
+    #[error(
+        "topic {topic} is the dead-letter topic of subscription {subscription}: reconfigure or delete the subscription first"
+    )]
+    UsedAsDeadLetterTopic { topic: TopicName, subscription: SubscriptionName },
+    #[error("topic {topic} is the alternate topic of topic {of}: reconfigure or delete topic {of} first")]
+    UsedAsAlternateTopic { topic: TopicName, of: TopicName },
+    #[error(
+        "{from} would forward messages to topic {to} on every shard, but topic {to} is on one shard only: use a topic that is spread by key"
+    )]
+    TargetNotSpread { from: Entity, to: TopicName },
+    #[error("subscription {0} does not exist")]
+    SubscriptionNotFound(SubscriptionName),
+    #[error("subscription {0} was deleted")]
+    SubscriptionDeleted(SubscriptionName),
+    #[error("subscription {0} already exists with other settings: configure it, or choose another name")]
+    SubscriptionExists(SubscriptionName),
+    #[error(
+        "the new settings of {of} would delete {messages} messages ({bytes} bytes): allow the deletion, or choose higher limits"
+    )]
+    WouldDeleteMessages { of: Entity, messages: u64, bytes: u64 },
+    #[error("mark {mark} of subscription {subscription} does not exist")]
+    MarkNotFound { subscription: SubscriptionName, mark: MarkName },
+    #[error("subscription {subscription} is not bound to topic {topic} with the filter \"{selector}\"")]
+    BindingNotFound { subscription: SubscriptionName, topic: TopicName, selector: Box<Selector> },
+    #[error("topic {to} is not bound to topic {from} with the filter \"{filter}\"")]
+    TopicBindingNotFound { from: TopicName, to: TopicName, filter: Box<Filter> },
+    #[error(
+        "subscription {subscription} is already bound to topic {topic}, and only the first binding may start in the past: bind without a start, or create another subscription"
+    )]
+    AlreadyBound { subscription: SubscriptionName, topic: TopicName },
+    #[error(
+        "topic {from} cannot forward messages to topic {to}, because they would return to topic {from} in a loop"
+    )]
+    BindingLoop { from: String, to: String },
+    #[error("offset {offset} is beyond the end of topic {topic}: the offset of its next message is {next}")]
+    OffsetBeyondEnd { topic: TopicName, offset: u64, next: u64 },
+    #[error("subscription {subscription} is not backfilling topic {topic}")]
+    NoBackfill { subscription: SubscriptionId, topic: TopicId },
+    #[error(
+        "the scan is out of date, because the backfill of subscription {subscription} from topic {topic} is at offset {offset} with version {version} of its bindings: scan again"
+    )]
+    StaleBackfill { subscription: SubscriptionId, topic: TopicId, offset: u64, version: u64 },
+
+    // Publishing.
+    #[error(
+        "a message to topic {topic} has {bytes} bytes, and the limit is {max}: split it, or store the payload elsewhere"
+    )]
+    MessageTooLarge { topic: String, bytes: u32, max: u32 },
+    #[error(
+        "nothing was stored, because message {index} of the mandatory publish to topic {topic} (subject {subject:?}) matches no subscription: bind a subscription, or do not publish as mandatory"
+    )]
+    Unroutable { topic: String, index: u64, subject: String },
+    #[error(
+        "topic {topic} would discard message {index} (subject {subject:?}), because no binding matches it and the topic has no retention: bind a subscription, or set a retention"
+    )]
+    WouldDiscard { topic: String, index: u64, subject: String },
+    #[error(
+        "nothing was stored, because the backlog of subscription {subscription} would go from {before} to {after} messages, and its limit is {max}: publish again when consumers have settled some messages"
+    )]
+    BacklogMessagesFull { subscription: SubscriptionName, before: u64, after: u64, max: u64 },
+    #[error(
+        "nothing was stored, because the backlog of subscription {subscription} would go from {before} to {after} bytes, and its limit is {max}: publish again when consumers have settled some messages"
+    )]
+    BacklogBytesFull { subscription: SubscriptionName, before: u64, after: u64, max: u64 },
+    #[error(
+        "nothing was stored, because the dead letters of subscription {0} are at their limit: redrive or discard them, or raise the limit"
+    )]
+    DeadLettersFull(SubscriptionName),
+    #[error(
+        "the dead letters of subscription {0} cannot be redriven, because its backlog is full: try again when consumers have settled some messages"
+    )]
+    RedriveBacklogFull(SubscriptionName),
+    #[error(
+        "message {offset} of topic {topic} is not scheduled in any subscription: it is already due or cancelled; if it was forwarded to another topic, cancel it there"
+    )]
+    NotScheduled { topic: TopicName, offset: u64 },
+    #[error(
+        "message {offset} of topic {topic} cannot be cancelled yet, because a subscription's backfill has not reached it: try again in a moment"
+    )]
+    BackfillPending { topic: TopicName, offset: u64 },
+
+    // Commits.
+    #[error(
+        "the commit was not applied, because topic {0} already has a message with this id: use another message id, or none"
+    )]
+    AlreadyPublished(String),
+    #[error(
+        "the commit was not applied, because it involves more than one shard ({0}): use topics with the same home shard, or the same key in topics that are spread by key"
+    )]
+    CommitAcrossShards(WrongShard),
+    #[error(
+        "the commit was not applied, because the consumer is no longer attached to subscription {0}: its messages are delivered again"
+    )]
+    CommitConsumerDetached(SubscriptionName),
+    #[error(
+        "the commit was not applied, because the consumer has attached to subscription {0} again since it received the messages"
+    )]
+    CommitConsumerReattached(SubscriptionName),
+    #[error(
+        "the commit was not applied, because position {position} of subscription {subscription} is not leased to the consumer in attempt {attempt}, or is listed twice"
+    )]
+    StaleLease { subscription: SubscriptionName, position: u64, attempt: u32 },
+    #[error(
+        "the commit was not applied, because it completes position {position} of subscription {subscription} but returns an earlier message with the same key: return both messages"
+    )]
+    CommitOutOfKeyOrder { subscription: SubscriptionName, position: u64 },
+
+    // Consumers.
+    #[error(
+        "consumer {0} is not attached, because it was detached or its node's session expired: attach again"
+    )]
+    ConsumerNotFound(ConsumerId),
+    #[error("consumer {0} belongs to another session, or its session has ended: attach again")]
+    ConsumerOfOtherSession(ConsumerId),
+    #[error("the consumer was replaced by consumer {0}, which attached with the same identity")]
+    ConsumerReplaced(ConsumerId),
+    #[error(
+        "subscription {subscription} is exclusive, and consumer {consumer} is already attached: wait until it detaches, or use another kind of subscription"
+    )]
+    SubscriptionExclusive { subscription: SubscriptionName, consumer: ConsumerId },
+    #[error("the session of node {0} expired, because the leader could not reach the node: attach again")]
+    NodeExpired(NodeId),
+    #[error("node {0} restarted: attach again")]
+    NodeRestarted(NodeId),
+
+    // Nodes.
+    #[error("node {0} is not a member of the cluster: `quorate cluster status` lists the nodes")]
+    NodeNotFound(NodeId),
+    #[error(
+        "node {0} was removed from the cluster: to add it again, start it with an empty data directory and --join"
+    )]
+    NodeRemoved(NodeId),
+    #[error(
+        "node {node} cannot be removed, because only {remaining} nodes would remain for {replicas} replicas: add a node first (`quorate serve --join`)"
+    )]
+    TooFewNodes { node: NodeId, remaining: usize, replicas: usize },
+    #[error("node {node} still has a replica of group {group}: wait until the replica has moved")]
+    NodeHasReplica { node: NodeId, group: GroupId },
+    #[error(
+        "node {node} is being drained, and only one node can be drained at a time: wait until it serves again or its drain expires in {expires_in_s} s, or run `quorate cluster undrain {node}`"
+    )]
+    DrainBusy { node: NodeId, expires_in_s: u64 },
+
+    // Users and roles.
+    #[error("user {0} does not exist")]
+    UserNotFound(UserName),
+    #[error("user {0} already exists: change that user instead")]
+    UserExists(UserName),
+    #[error("role {0} does not exist")]
+    RoleNotFound(RoleName),
+    #[error("role {role} is assigned to user {user}: remove it from the user first")]
+    RoleInUse { role: RoleName, user: UserName },
+    #[error("role admin is built in and cannot be deleted")]
+    AdminRoleDeleted,
+}
+
+/// A topic or a message that belongs on another shard (`WRONG_SHARD`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum WrongShard {
+    #[error(
+        "topic {topic} is not on shard {shard}; unless it is spread by key, it is on shard {home} of {shards}"
+    )]
+    Topic { topic: String, shard: u32, home: u32, shards: u32 },
+    #[error(
+        "topic {topic} is spread by key, and the key of a message belongs on shard {home} of {shards}, not on shard {shard}"
+    )]
+    Key { topic: TopicName, shard: u32, home: u32, shards: u32 },
+    #[error("the group cannot become shard {shard}, because its topic {topic} belongs on another shard")]
+    ExistingTopic { topic: TopicName, shard: u32 },
+}
+
+/// The topic or subscription that an error refers to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Entity {
+    Topic(TopicName),
+    Subscription(SubscriptionName),
+}
+
+impl OpError {
+    /// Returns the stable reason code that clients see.
+    #[must_use]
+    pub fn reason(&self) -> Reason {
+        match self {
+            Self::Invalid(_) | Self::Restore(_) => Reason::InvalidArgument,
+            Self::Limit(_) => Reason::LimitReached,
+            Self::WrongShard(_) => Reason::WrongShard,
+            Self::SessionNotFound(_) => Reason::SessionNotFound,
+            Self::SequenceGap { .. } => Reason::SequenceGap,
+            Self::ReplyEvicted { .. } => Reason::Duplicate,
+            Self::EntryBudgetExhausted => Reason::Overloaded,
+            Self::StaleBoot { .. } => Reason::StaleBoot,
+            Self::ProducerNotFound(_) => Reason::ProducerNotFound,
+            Self::ProducerInstanceFenced { .. } | Self::ProducerReopened { .. } | Self::ProducerFenced(_) => {
+                Reason::ProducerFenced
+            }
+            Self::ProducerExpired(_) => Reason::ProducerExpired,
+            Self::NamespaceNotFound(_)
+            | Self::NamespaceDeleted(_)
+            | Self::NamespaceClosed(_)
+            | Self::RestoreTargetDeleted => Reason::NamespaceNotFound,
+            Self::NamespaceExists { .. } | Self::RestoreTargetExists(_) => Reason::NamespaceExists,
+            Self::NamespaceNotEmpty { .. } | Self::DefaultNamespace => Reason::NamespaceNotEmpty,
+            Self::NamespaceCleanupPending | Self::BackfillPending { .. } => Reason::NotReady,
+            Self::CreatedDuringDeletion { .. }
+            | Self::DeletedDuringCreation { .. }
+            | Self::RestoreComplete => Reason::NamespaceChanged,
+            Self::NamespaceRestoring => Reason::NamespaceRestoring,
+            Self::TopicNotFound(_) => Reason::TopicNotFound,
+            Self::TopicExists(_) => Reason::TopicExists,
+            Self::UsedAsDeadLetterTopic { .. } | Self::UsedAsAlternateTopic { .. } => Reason::TopicInUse,
+            Self::TargetNotSpread { .. } | Self::CommitAcrossShards(_) => Reason::CrossShard,
+            Self::SubscriptionNotFound(_) | Self::SubscriptionDeleted(_) => Reason::SubscriptionNotFound,
+            Self::SubscriptionExists(_) => Reason::SubscriptionExists,
+            Self::WouldDeleteMessages { .. } => Reason::WouldDeleteMessages,
+            Self::MarkNotFound { .. } => Reason::MarkNotFound,
+            Self::BindingNotFound { .. } | Self::TopicBindingNotFound { .. } | Self::NoBackfill { .. } => {
+                Reason::BindingNotFound
+            }
+            Self::AlreadyBound { .. } => Reason::BindingExists,
+            Self::BindingLoop { .. } => Reason::BindingLoop,
+            Self::OffsetBeyondEnd { .. } | Self::StaleBackfill { .. } => Reason::OffsetOutOfRange,
+            Self::MessageTooLarge { .. } => Reason::MessageTooLarge,
+            Self::Unroutable { .. } | Self::WouldDiscard { .. } => Reason::Unroutable,
+            Self::BacklogMessagesFull { .. }
+            | Self::BacklogBytesFull { .. }
+            | Self::DeadLettersFull(_)
+            | Self::RedriveBacklogFull(_) => Reason::BacklogFull,
+            Self::NotScheduled { .. } => Reason::NotScheduled,
+            Self::AlreadyPublished(_) => Reason::AlreadyPublished,
+            Self::CommitConsumerDetached(_)
+            | Self::CommitConsumerReattached(_)
+            | Self::StaleLease { .. }
+            | Self::CommitOutOfKeyOrder { .. } => Reason::StaleLease,
+            Self::ConsumerNotFound(_) | Self::ConsumerOfOtherSession(_) | Self::ConsumerReplaced(_) => {
+                Reason::ConsumerNotFound
+            }
+            Self::SubscriptionExclusive { .. } => Reason::SubscriptionExclusive,
+            Self::NodeExpired(_) | Self::NodeRestarted(_) => Reason::Unavailable,
+            Self::NodeNotFound(_) => Reason::NodeNotFound,
+            Self::NodeRemoved(_) => Reason::NodeRemoved,
+            Self::TooFewNodes { .. } | Self::NodeHasReplica { .. } => Reason::QuorumAtRisk,
+            Self::DrainBusy { .. } => Reason::DrainBusy,
+            Self::UserNotFound(_) => Reason::UserNotFound,
+            Self::UserExists(_) => Reason::UserExists,
+            Self::RoleNotFound(_) => Reason::RoleNotFound,
+            Self::RoleInUse { .. } | Self::AdminRoleDeleted => Reason::RoleInUse,
+        }
+    }
+}
+
+impl From<RestoreError> for OpError {
+    fn from(error: RestoreError) -> Self {
+        Self::Restore(error)
+    }
+}
+
+impl From<OpError> for Refusal {
+    fn from(error: OpError) -> Self {
+        Self::new(error.reason(), error.to_string())
+    }
+}
+
+impl fmt::Display for Entity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(name) => write!(f, "topic {name}"),
+            Self::Subscription(name) => write!(f, "subscription {name}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every reply, and the result for every topic of a publish, reserves room for the largest error.
+    #[test]
+    fn error_fits_in_64_bytes() {
+        assert!(size_of::<OpError>() <= 64, "box the arguments of the largest variant");
+    }
+
+    #[test]
+    fn refusal_has_the_reason_and_the_message() {
+        let refusal = Refusal::from(OpError::TopicNotFound("orders".to_owned()));
+        assert_eq!(refusal.to_string(), "TOPIC_NOT_FOUND: topic orders does not exist");
+    }
+}

@@ -1,0 +1,474 @@
+//! Sessions, which make retries safe.
+//!
+//! A client, a producer or a node numbers its operations within a session. The state machine applies only the operation
+//! with the next sequence number, and answers a retry from the session's reply cache. Fields that are marked "Derived"
+//! are not stored; loading rebuilds them.
+
+pub(crate) mod producers;
+pub(crate) mod reply_cache;
+
+use crate::message::options::KeyHash;
+use crate::op::applied::Reply;
+use crate::op_error::OpError;
+use crate::rows::RowKey;
+use crate::rows::dirty::DirtyRows;
+use crate::timer_queue::TimerQueue;
+use producers::{FencedSession, Producer, Producers};
+use quorate_types::simulation;
+use quorate_types::{BootId, Limits, Millis, NodeId, ProducerName, SessionId};
+use reply_cache::{EncodedReply, ReplyCache, ReplyPage};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The kind of participant that a session belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SessionKind {
+    /// A client. The session expires when it has been idle for `timeout`.
+    Client {
+        /// Hash of the user or address that opened the session.
+        owner: KeyHash,
+        timeout: Duration,
+    },
+    /// One boot of a node. The session is ended by `OpenNodeSession` or `ExpireNode`.
+    Node { node: NodeId, boot: BootId },
+    /// A client that can resume the session after a restart. The session expires when it has been idle for the
+    /// producer's timeout.
+    Producer(Box<Producer>),
+}
+
+/// The state of one open session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Session {
+    pub(crate) kind: SessionKind,
+    /// The last sequence number that was accepted.
+    pub(crate) last_sequence: u64,
+    /// The log time of the last activity.
+    pub(crate) last_active: Millis,
+    pub(crate) replies: ReplyCache,
+}
+
+impl Session {
+    /// The log time at which the session expires if it stays idle. `None` for a node, whose session has no idle
+    /// timeout.
+    fn expires_at(&self) -> Option<Millis> {
+        match self.kind {
+            SessionKind::Client { timeout, .. } => Some(self.last_active.after(timeout)),
+            SessionKind::Producer(ref producer) => Some(self.last_active.after(producer.timeout)),
+            SessionKind::Node { .. } => None,
+        }
+    }
+
+    pub(crate) fn producer(&self) -> Option<&Producer> {
+        match &self.kind {
+            SessionKind::Producer(producer) => Some(producer),
+            SessionKind::Client { .. } | SessionKind::Node { .. } => None,
+        }
+    }
+
+    /// The user or address whose quotas the session counts against. `None` for a node.
+    fn owner(&self) -> Option<KeyHash> {
+        match &self.kind {
+            SessionKind::Client { owner, .. } => Some(*owner),
+            SessionKind::Producer(producer) => Some(producer.owner),
+            SessionKind::Node { .. } => None,
+        }
+    }
+
+    /// The session id in the row keys of this session's reply cache. `id` is this session's own id.
+    pub(crate) fn reply_rows_id(&self, id: SessionId) -> SessionId {
+        self.producer().map_or(id, |producer| producer.first_session)
+    }
+}
+
+/// The result of checking the sequence number of an operation.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// The operation is the next in its session: apply it, then call [`Sessions::record_reply`].
+    Next,
+    /// The operation is a retry or is refused: return this reply without applying it.
+    Reply(Reply),
+}
+
+/// The number of sessions and the reply cache size of one user or address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// Sessions that do not belong to a producer.
+    pub(crate) sessions: u32,
+    pub(crate) producers: u32,
+    reply_bytes: usize,
+}
+
+/// All sessions of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sessions {
+    open: BTreeMap<SessionId, Session>,
+    pub(crate) last_id: u64,
+    /// The session of each node. A node has only one, because a new boot ends the previous session. Derived.
+    nodes: BTreeMap<NodeId, SessionId>,
+    /// The expiry times of client and producer sessions. Derived.
+    expiries: TimerQueue<SessionId>,
+    pub(crate) producers: Producers,
+    /// Usage by user or address. Derived.
+    owners: BTreeMap<KeyHash, Usage>,
+    /// Total size of the reply caches of all owners, in bytes. Derived.
+    reply_bytes: usize,
+}
+
+impl Sessions {
+    pub(crate) fn open(&mut self, kind: SessionKind, now: Millis, dirty: &mut DirtyRows) -> SessionId {
+        let id = self.next_id();
+        self.last_id = id.get();
+        self.insert(id, Session { kind, last_sequence: 0, last_active: now, replies: ReplyCache::default() });
+        dirty.insert(RowKey::Session(id));
+        id
+    }
+
+    /// The id that the next new session will have.
+    pub(crate) fn next_id(&self) -> SessionId {
+        SessionId::new(self.last_id + 1)
+    }
+
+    /// Replaces a producer's session with a new one, which inherits the last sequence number and the reply cache.
+    pub(crate) fn take_over(
+        &mut self,
+        former: SessionId,
+        kind: SessionKind,
+        now: Millis,
+        dirty: &mut DirtyRows,
+    ) -> SessionId {
+        let before = self.take(former);
+        dirty.insert(RowKey::Session(former));
+        self.record_fenced(before.as_ref(), dirty);
+        let id = self.open(kind, now, dirty);
+        if let Some((before, session)) = before.and_then(|before| Some((before, self.take(id)?))) {
+            self.insert(
+                id,
+                Session { last_sequence: before.last_sequence, replies: before.replies, ..session },
+            );
+        }
+        id
+    }
+
+    /// Restarts the idle timeout of a session, as an operation would.
+    pub(crate) fn renew(&mut self, id: SessionId, now: Millis, dirty: &mut DirtyRows) {
+        let Some(session) = self.open.get_mut(&id) else { return };
+        session.last_active = now;
+        self.expiries.set(id, session.expires_at());
+        dirty.insert(RowKey::Session(id));
+    }
+
+    /// Inserts a session and updates the derived indexes.
+    pub(crate) fn insert(&mut self, id: SessionId, session: Session) {
+        self.expiries.set(id, session.expires_at());
+        if let Some(owner) = session.owner() {
+            let usage = self.owners.entry(owner).or_default();
+            usage.sessions += u32::from(session.producer().is_none());
+            usage.producers += u32::from(session.producer().is_some());
+            usage.reply_bytes += session.replies.bytes();
+            self.reply_bytes += session.replies.bytes();
+        }
+        match &session.kind {
+            SessionKind::Client { .. } => {}
+            SessionKind::Node { node, .. } => drop(self.nodes.insert(*node, id)),
+            SessionKind::Producer(producer) => self.producers.insert(id, producer),
+        }
+        self.open.insert(id, session);
+    }
+
+    fn take(&mut self, id: SessionId) -> Option<Session> {
+        let session = self.open.remove(&id)?;
+        self.expiries.set(id, None);
+        if let Some(owner) = session.owner()
+            && let Some(usage) = self.owners.get_mut(&owner)
+        {
+            usage.sessions -= u32::from(session.producer().is_none());
+            usage.producers -= u32::from(session.producer().is_some());
+            usage.reply_bytes -= session.replies.bytes();
+            self.reply_bytes -= session.replies.bytes();
+            if *usage == Usage::default() {
+                self.owners.remove(&owner);
+            }
+        }
+        match &session.kind {
+            SessionKind::Client { .. } => {}
+            SessionKind::Node { node, .. } => drop(self.nodes.remove(node)),
+            SessionKind::Producer(producer) => self.producers.remove(producer),
+        }
+        Some(session)
+    }
+
+    /// Records the previous session of a producer whose current session ends. No producer refers to that session any
+    /// more, but operations in it must still be refused as fenced.
+    fn record_fenced(&mut self, session: Option<&Session>, dirty: &mut DirtyRows) {
+        let producer = session.and_then(Session::producer);
+        if let Some((first_session, (former, instance))) =
+            producer.and_then(|p| Some((p.first_session, p.previous?)))
+        {
+            self.producers.record_fenced(former, FencedSession { first_session, instance });
+            dirty.insert(RowKey::FencedProducers);
+        }
+    }
+
+    /// Ends a session. Returns whether it was open.
+    pub(crate) fn end(&mut self, id: SessionId, dirty: &mut DirtyRows) -> bool {
+        let Some(session) = self.take(id) else { return false };
+        if session.producer().is_some() {
+            self.producers.record_expired(id);
+            dirty.insert(RowKey::ExpiredProducers);
+            self.record_fenced(Some(&session), dirty);
+        }
+        dirty.insert(RowKey::Session(id));
+        dirty.extend(
+            session.replies.pages().keys().map(|page| RowKey::ReplyPage(session.reply_rows_id(id), *page)),
+        );
+        true
+    }
+
+    /// Looks up a producer and its current session by name.
+    pub(crate) fn producer(&self, name: &ProducerName) -> Option<(SessionId, &Producer)> {
+        let id = self.producers.by_name(name)?;
+        Some((id, self.open.get(&id)?.producer()?))
+    }
+
+    /// Checks a sequence number against the session, without changing anything.
+    pub(crate) fn admit(&self, id: SessionId, sequence: u64, reply_cache_entries_max: u32) -> Admission {
+        let Some(session) = self.open.get(&self.effective_session(id)) else {
+            if let Some(refusal) = self.producers.refusal(id) {
+                simulation::reached("fenced producer session refused");
+                return Admission::Reply(Err(refusal));
+            }
+            simulation::reached("session not found");
+            return Admission::Reply(Err(OpError::SessionNotFound(id)));
+        };
+        let next = session.last_sequence.saturating_add(1);
+        if sequence == next {
+            return Admission::Next;
+        }
+        if sequence > next {
+            simulation::reached("sequence gap refused");
+            return Admission::Reply(Err(OpError::SequenceGap { session: id, sequence, next }));
+        }
+        simulation::reached("retry answered from the reply cache");
+        Admission::Reply(session.replies.get(sequence, session.last_sequence, reply_cache_entries_max))
+    }
+
+    /// The session in which an operation is admitted. This is always `id`, except with a planted bug.
+    fn effective_session(&self, id: SessionId) -> SessionId {
+        if simulation::bug_enabled("accept a fenced producer") {
+            return self.producers.by_previous_session(id).unwrap_or(id);
+        }
+        id
+    }
+
+    /// Caches the reply to the operation that was admitted, and advances the session's sequence number. Does nothing if
+    /// the operation ended its own session.
+    ///
+    /// An owner may use as much of [`Limits::reply_cache_bytes_max`] as remains free, so a single owner can use half. Beyond
+    /// that, each of its sessions is limited to a small share. Node sessions carry the operations of all users and are
+    /// exempt.
+    pub(crate) fn record_reply(
+        &mut self,
+        id: SessionId,
+        reply: EncodedReply<'_>,
+        now: Millis,
+        limits: &Limits,
+        dirty: &mut DirtyRows,
+    ) {
+        let Some(session) = self.open.get_mut(&id) else { return };
+        let usage = session.owner().and_then(|owner| self.owners.get_mut(&owner));
+        let budget = limits.reply_cache_bytes_max as usize;
+        let share = match &usage {
+            // The shares of the maximum number of sessions add up to the budget, so the total stays within twice the
+            // budget.
+            Some(usage) if usage.reply_bytes + self.reply_bytes > budget => {
+                budget / limits.sessions_max.max(1) as usize
+            }
+            _ => usize::MAX,
+        };
+        session.last_sequence = session.last_sequence.saturating_add(1);
+        session.last_active = now;
+        dirty.insert(RowKey::Session(id));
+        let (pages, before) = (session.reply_rows_id(id), session.replies.bytes());
+        session.replies.push(session.last_sequence, reply, (limits.reply_cache_entries_max, share), |page| {
+            dirty.insert(RowKey::ReplyPage(pages, page));
+        });
+        if let Some(usage) = usage {
+            usage.reply_bytes = usage.reply_bytes - before + session.replies.bytes();
+            self.reply_bytes = self.reply_bytes - before + session.replies.bytes();
+        }
+        self.expiries.set(id, session.expires_at());
+    }
+
+    pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
+        self.open.get(&id)
+    }
+
+    /// Inserts a page of the reply cache that was loaded from its row.
+    pub(crate) fn insert_reply_page(&mut self, id: SessionId, first: u64, page: ReplyPage) {
+        if let Some(mut session) = self.take(id) {
+            session.replies.insert(first, page);
+            self.insert(id, session);
+        }
+    }
+
+    pub(crate) fn usage_of(&self, owner: KeyHash) -> Usage {
+        self.owners.get(&owner).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&SessionId, &Session)> {
+        self.open.iter()
+    }
+
+    /// Number of open sessions of all kinds.
+    pub(crate) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Producer sessions that contradict the indexes: they are missing from an index, are indexed but not open, or are
+    /// open but recorded as expired or fenced.
+    pub(crate) fn inconsistent_producers(&self) -> impl Iterator<Item = SessionId> {
+        let named = self.open.iter().filter_map(|(id, session)| Some((*id, session.producer()?)));
+        let lost = named.filter(|&(id, producer)| !self.producers.is_indexed(id, producer)).map(|(id, _)| id);
+        let known = self.producers.sessions().chain(self.producers.expired().iter().copied());
+        let wrong = known.filter(|id| {
+            let is_open = self.open.get(id).is_some_and(|session| session.producer().is_some());
+            is_open == self.producers.expired().contains(id)
+        });
+        let open = self.producers.fenced().keys().copied().filter(|id| self.open.contains_key(id));
+        lost.chain(wrong).chain(open)
+    }
+
+    /// The sessions of all nodes, ordered by node id.
+    pub(crate) fn node_sessions(&self) -> impl Iterator<Item = (NodeId, SessionId, BootId)> {
+        self.nodes.keys().filter_map(|node| self.node_session(*node).map(|(id, boot)| (*node, id, boot)))
+    }
+
+    /// The session of a node, and the boot that opened it.
+    pub(crate) fn node_session(&self, node: NodeId) -> Option<(SessionId, BootId)> {
+        let id = *self.nodes.get(&node)?;
+        match self.open.get(&id)?.kind {
+            SessionKind::Node { boot, .. } => Some((id, boot)),
+            SessionKind::Client { .. } | SessionKind::Producer(_) => None,
+        }
+    }
+
+    /// The node that owns a session; `None` if it is not an open node session.
+    pub(crate) fn node(&self, id: SessionId) -> Option<NodeId> {
+        match self.open.get(&id)?.kind {
+            SessionKind::Node { node, .. } => Some(node),
+            SessionKind::Client { .. } | SessionKind::Producer(_) => None,
+        }
+    }
+
+    /// The earliest expiry time of any client or producer session.
+    pub(crate) fn next_expiry(&self) -> Option<Millis> {
+        self.expiries.next_deadline()
+    }
+
+    /// A client or producer session that has expired by `now`, if there is one.
+    pub(crate) fn first_expired(&self, now: Millis) -> Option<SessionId> {
+        self.expiries.first_due(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec;
+    use crate::op::applied::Answer;
+    use quorate_types::Reason;
+
+    const NOW: Millis = Millis::new(5);
+
+    fn client() -> (Sessions, SessionId) {
+        let mut sessions = Sessions::default();
+        let kind = SessionKind::Client { owner: KeyHash::of(b"anna"), timeout: Duration::from_secs(1) };
+        let id = sessions.open(kind, NOW, &mut DirtyRows::default());
+        (sessions, id)
+    }
+
+    fn record_reply(sessions: &mut Sessions, id: SessionId, reply: &Reply, now: Millis, max: u32) {
+        let mut bytes = Vec::new();
+        codec::append(&mut bytes, reply);
+        let limits = Limits { reply_cache_entries_max: max, ..Limits::default() };
+        sessions.record_reply(
+            id,
+            EncodedReply { reply, bytes: &bytes },
+            now,
+            &limits,
+            &mut DirtyRows::default(),
+        );
+    }
+
+    fn reason(admission: Admission) -> Option<Reason> {
+        match admission {
+            Admission::Reply(Err(refusal)) => Some(refusal.reason()),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn only_the_next_sequence_is_admitted_and_a_retry_gets_the_original_result() {
+        let (mut sessions, id) = client();
+        assert_eq!(reason(sessions.admit(id, 2, 10)), Some(Reason::SequenceGap));
+        assert_eq!(reason(sessions.admit(id, u64::MAX, 10)), Some(Reason::SequenceGap));
+        assert_eq!(sessions.admit(id, 1, 10), Admission::Next);
+        let refused = Err(OpError::TopicNotFound("x".to_owned()));
+        record_reply(&mut sessions, id, &refused, NOW, 10);
+        assert_eq!(sessions.admit(id, 1, 10), Admission::Reply(refused));
+        assert_eq!(sessions.admit(id, 2, 10), Admission::Next);
+    }
+
+    #[test]
+    fn retry_older_than_the_reply_cache_is_a_duplicate() {
+        let (mut sessions, id) = client();
+        (0..3).for_each(|_| record_reply(&mut sessions, id, &Ok(Answer::Done), NOW, 2));
+        assert_eq!(reason(sessions.admit(id, 1, 2)), Some(Reason::Duplicate));
+        assert_eq!(reason(sessions.admit(id, 0, 2)), Some(Reason::Duplicate));
+        assert_eq!(sessions.admit(id, 2, 2), Admission::Reply(Ok(Answer::Done)));
+    }
+
+    #[test]
+    fn session_expires_one_timeout_after_its_last_operation() {
+        let (mut sessions, id) = client();
+        assert_eq!(sessions.next_expiry(), Some(Millis::new(1_005)));
+        record_reply(&mut sessions, id, &Ok(Answer::Done), Millis::new(500), 2);
+        assert_eq!(sessions.first_expired(Millis::new(1_499)), None);
+        assert_eq!(sessions.first_expired(Millis::new(1_500)), Some(id));
+        assert!(sessions.end(id, &mut DirtyRows::default()));
+        assert_eq!(sessions.next_expiry(), None);
+    }
+
+    #[test]
+    fn reply_caches_stay_within_twice_their_budget() {
+        let mut sessions = Sessions::default();
+        let limits = Limits { reply_cache_bytes_max: 20_000, sessions_max: 50, ..Limits::default() };
+        let reply = Err(OpError::TopicNotFound("x".repeat(100)));
+        let mut bytes = Vec::new();
+        codec::append(&mut bytes, &reply);
+        let kind = SessionKind::Client { owner: KeyHash::NONE, timeout: Duration::from_secs(1) };
+        for _ in 0..50 {
+            let id = sessions.open(kind.clone(), NOW, &mut DirtyRows::default());
+            for _ in 0..500 {
+                let reply = EncodedReply { reply: &reply, bytes: &bytes };
+                sessions.record_reply(id, reply, NOW, &limits, &mut DirtyRows::default());
+            }
+        }
+        let kept: usize = sessions.open.values().map(|session| session.replies.bytes()).sum();
+        assert_eq!(kept, sessions.reply_bytes);
+        assert!(kept > 0 && kept <= 40_000 + 2 * bytes.len(), "{kept}");
+        assert_eq!(sessions.usage_of(KeyHash::NONE).sessions, 50);
+        for id in sessions.open.keys().copied().collect::<Vec<_>>() {
+            sessions.end(id, &mut DirtyRows::default());
+        }
+        assert_eq!((sessions.reply_bytes, sessions.owners.len()), (0, 0));
+    }
+
+    #[test]
+    fn unknown_session_is_refused() {
+        let (sessions, id) = client();
+        let other = SessionId::new(id.get() + 1);
+        assert_eq!(reason(sessions.admit(other, 1, 10)), Some(Reason::SessionNotFound));
+    }
+}

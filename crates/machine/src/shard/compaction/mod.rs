@@ -1,0 +1,310 @@
+//! Compaction: replacing a block by copies of its needed messages, so that its log entry can be deleted.
+//!
+//! A message is needed while it is unsettled, a dead letter, or the newest of its key. It keeps its whole entry on disk. If less than
+//! half of an entry is needed, the leader reads those messages and proposes copies. Offsets, timestamps and origins stay the same.
+//!
+//! This module tracks the entries that only keys need. [`super::SparseSearch`] finds those with unsettled messages.
+
+pub(super) mod key_index;
+pub(super) mod merge_blocks;
+pub(super) mod sparse;
+pub(super) mod superseded;
+
+use super::query::view::BlockSlice;
+use super::topic::{Block, Topic};
+use super::{Context, MessageRange, Shard, union};
+use crate::op::{RetainedRun, RunRef};
+use quorate_types::{Millis, TopicId, simulation};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+
+/// Tracks log entries with *key-only* blocks: blocks that are fully settled but have the newest message of some key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CompactionIndex {
+    /// Key-only blocks by log index.
+    key_only: BTreeMap<u64, KeyOnlyBlocks>,
+    /// Indexes of the log entries that are worth compacting.
+    sparse: BTreeSet<u64>,
+    /// Bytes in the `sparse` entries that are no longer needed.
+    wasted_bytes: u64,
+}
+
+/// The key-only blocks of one log entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct KeyOnlyBlocks {
+    /// Needed bytes of each block, by topic and first offset.
+    blocks: BTreeMap<(TopicId, u64), u64>,
+    needed_bytes: u64,
+    /// Size of all payloads in the log entry.
+    bytes: u64,
+}
+
+/// A block in a log entry that is worth compacting, and the messages of it that are still needed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CompactableBlock {
+    /// The block's topic.
+    pub topic: TopicId,
+    /// The block's first offset.
+    pub first: u64,
+    /// Index of the log entry that holds the block.
+    pub index: u64,
+    /// The runs of subscriptions that contain its messages, in ascending order.
+    pub unsettled: Vec<RunRef>,
+    /// Locations of the needed messages, in order.
+    pub slices: Vec<BlockSlice>,
+    /// Approximate bytes of the needed messages.
+    pub bytes: u64,
+}
+
+impl CompactionIndex {
+    fn wasted_bytes_in(&self, index: u64) -> u64 {
+        self.key_only.get(&index).map_or(0, |key_only| key_only.bytes.saturating_sub(key_only.needed_bytes))
+    }
+
+    /// Updates the record of a block. `sizes` has the block's needed bytes and the size of its log entry, or is
+    /// `None` if the block is no longer key-only.
+    fn update_block(&mut self, index: u64, block: (TopicId, u64), sizes: Option<(u64, u64)>) {
+        if self.sparse.remove(&index) {
+            self.wasted_bytes -= self.wasted_bytes_in(index);
+        }
+        let key_only = self.key_only.entry(index).or_default();
+        key_only.needed_bytes -= key_only.blocks.remove(&block).unwrap_or(0);
+        if let Some((needed, bytes)) = sizes {
+            key_only.blocks.insert(block, needed);
+            (key_only.needed_bytes, key_only.bytes) = (key_only.needed_bytes + needed, bytes);
+        }
+        if key_only.blocks.is_empty() {
+            self.key_only.remove(&index);
+        }
+    }
+
+    /// Decides whether a log entry is worth compacting. `blocks` is the number of blocks of all topics in that entry.
+    fn update_sparse(&mut self, index: u64, blocks: u32) {
+        let Some(key_only) = self.key_only.get(&index) else { return };
+        let all_key_only = key_only.blocks.len() as u64 == u64::from(blocks);
+        let sparse = all_key_only && key_only.needed_bytes.saturating_mul(2) < key_only.bytes;
+        let waste = self.wasted_bytes_in(index);
+        if sparse && self.sparse.insert(index) {
+            self.wasted_bytes += waste;
+        } else if !sparse && self.sparse.remove(&index) {
+            self.wasted_bytes -= waste;
+        }
+    }
+}
+
+impl Topic {
+    /// Whether all messages of a block must be retained, for retention or for a backfill.
+    pub(super) fn must_retain_all(&self, first: u64, block: &Block, now: Millis) -> bool {
+        self.retains(&self.config, block, now)
+            || block.is_needed_by_backfill(first, self.lowest_backfill_cursor())
+    }
+
+    /// Replaces a block by copies of some of its messages, which follow each other from byte `at` of this entry's block on.
+    /// `unsettled` are the block's messages in each run of a subscription.
+    ///
+    /// Returns the number of new blocks: 0 if the block has moved since the leader read it, or if a needed message would be lost.
+    pub(crate) fn replace_with_copies(
+        &mut self,
+        (first, index): (u64, u64),
+        (runs, unsettled): (&[RetainedRun], &[MessageRange]),
+        at: u32,
+        ctx: &mut Context<'_>,
+    ) -> u32 {
+        let found = self.blocks.get(&first).filter(|block| block.index == index && !self.is_deleting());
+        let Some(block) = found.filter(|block| !self.must_retain_all(first, block, ctx.now)) else {
+            return 0;
+        };
+        let parts = self.build_parts((first, block), (runs, unsettled), at, ctx);
+        let Some(parts) = parts.filter(|parts| !parts.is_empty()) else { return 0 };
+        let mut superseded_since = self.superseded.since(first);
+        if block.unsettled > 0 {
+            simulation::reached("unsettled messages compacted");
+            // An unsettled message may be superseded within its block. After the split, tombstones must wait for its part.
+            superseded_since =
+                superseded_since.into_iter().chain((!self.key_index.is_empty()).then_some(first)).min();
+        }
+        self.remove(first, ctx);
+        ctx.changed_topics.insert(self.id);
+        let placed = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+        for (offset, part) in parts {
+            self.mark_block_superseded(
+                offset,
+                superseded_since.filter(|_| part.newest_count < part.count),
+                ctx,
+            );
+            self.insert_part(offset, part, ctx);
+        }
+        placed
+    }
+
+    /// Builds a block for each run that has needed messages, by first offset. `None` if the runs do not cover all
+    /// needed messages.
+    fn build_parts(
+        &self,
+        (first, block): (u64, &Block),
+        (runs, unsettled): (&[RetainedRun], &[MessageRange]),
+        mut at: u32,
+        ctx: &Context<'_>,
+    ) -> Option<BTreeMap<u64, Block>> {
+        if !runs_fit_block(runs, (first, block.count)) {
+            return None;
+        }
+        let mut parts = BTreeMap::new();
+        for &RetainedRun { offset, count, fragment_bytes: bytes } in runs {
+            let end = offset + u64::from(count);
+            // A merged block has several timestamps, but each part has only one.
+            let piece = self.pieces(offset, end).next().filter(|piece| piece.count == u64::from(count))?;
+            let skipped = u32::try_from(offset - first).ok()?;
+            let part = Block {
+                bytes_before: block.bytes_before,
+                timestamp: piece.timestamp,
+                has_timed_messages: block.has_timed_messages,
+                byte_accounted: block.byte_accounted,
+                origin: block
+                    .origin
+                    .as_deref()
+                    .map(|origin| Box::new(origin.skip(skipped).at_fragment_start())),
+                newest_count: u32::try_from(self.key_index.range(offset, end).count()).ok()?,
+                ..Block::new(at, count, bytes, ctx)
+            };
+            parts.insert(offset, part);
+            at = at.saturating_add(bytes);
+        }
+        for &(begin, count) in unsettled {
+            let from = *parts.range(..=begin).next_back()?.0;
+            for (&offset, part) in parts.range_mut(from..begin + count) {
+                part.unsettled +=
+                    (begin + count).min(offset + u64::from(part.count)).saturating_sub(begin.max(offset));
+            }
+        }
+        parts.retain(|_, part| part.unsettled > 0 || part.newest_count > 0);
+        let live: u64 = parts.values().map(|part| part.unsettled).sum();
+        let needed: u32 = parts.values().map(|part| part.newest_count).sum();
+        ((live, needed) == (block.unsettled, block.newest_count)).then_some(parts)
+    }
+
+    fn insert_part(&mut self, first: u64, block: Block, ctx: &mut Context<'_>) {
+        self.bytes += u64::from(block.bytes);
+        self.messages += u64::from(block.count);
+        self.newest_bytes += block.newest_bytes();
+        ctx.touch(crate::rows::RowKey::Block(self.id, first));
+        ctx.compaction_updates.insert((self.id, first, block.index));
+        self.blocks.insert(first, block);
+    }
+}
+
+/// Whether the runs are in order, do not overlap, lie in the block, and have fragments that can hold them.
+fn runs_fit_block(runs: &[RetainedRun], (first, count): (u64, u32)) -> bool {
+    let (mut at, end) = (first, first + u64::from(count));
+    runs.iter().all(|run| {
+        let begins = run.offset >= at;
+        let Some(run_end) = run.offset.checked_add(u64::from(run.count)) else { return false };
+        at = run_end;
+        let room = crate::block::fragment_bytes(run.count as usize, 0) <= run.fragment_bytes as usize;
+        begins && run.count > 0 && run_end <= end && room
+    })
+}
+
+impl Shard {
+    /// Bytes of log entries that compaction would free, including those that retention still covers.
+    #[must_use]
+    pub fn compactable_bytes(&self) -> u64 {
+        self.compaction.wasted_bytes
+    }
+
+    /// Returns the blocks to compact at log time `now`, and the last log entry visited.
+    ///
+    /// Visits at most `max` entries, starting behind `after` and wrapping around, so that no entry starves. The blocks
+    /// of an entry are returned all together or not at all.
+    #[must_use]
+    pub fn compactable_blocks(
+        &self,
+        after: Option<u64>,
+        max: usize,
+        now: Millis,
+    ) -> (Vec<CompactableBlock>, Option<u64>) {
+        let sparse = &self.compaction.sparse;
+        let later = sparse.range((after.map_or(Unbounded, Excluded), Unbounded));
+        let before = after.into_iter().flat_map(|after| sparse.range(..=after));
+        let (mut found, mut last) = (Vec::new(), None);
+        for index in later.chain(before).take(max) {
+            last = Some(*index);
+            let key_only = self.compaction.key_only.get(index).into_iter().flat_map(|r| r.blocks.keys());
+            let blocks: Option<Vec<CompactableBlock>> = key_only
+                .map(|(topic, first)| self.compactable_block((*topic, *first), Vec::new(), now))
+                .collect();
+            found.extend(blocks.unwrap_or_default());
+        }
+        (found, last)
+    }
+
+    /// Returns up to `max` blocks that prevent the removal of tombstones that have expired at `now`. They are worth
+    /// compacting no matter how few bytes that frees.
+    #[must_use]
+    pub fn blocks_delaying_tombstones(&self, max: usize, now: Millis) -> Vec<CompactableBlock> {
+        let topics = self.compacted_topics.iter().filter_map(|id| self.topics.get(id));
+        let stale = topics
+            .flat_map(|topic| topic.blocks_delaying_tombstones(now).map(move |first| (topic.id, first)));
+        stale
+            .filter_map(|(topic, first)| self.compactable_block((topic, first), Vec::new(), now))
+            .take(max)
+            .collect()
+    }
+
+    /// The needed messages of a block. `None` if it cannot be compacted now, or if `unsettled` lacks a run with its messages.
+    pub(super) fn compactable_block(
+        &self,
+        (topic, first): (TopicId, u64),
+        unsettled: Vec<RunRef>,
+        now: Millis,
+    ) -> Option<CompactableBlock> {
+        let state = self.topics.get(&topic)?;
+        let block = state.blocks.get(&first).filter(|block| !state.must_retain_all(first, block, now))?;
+        let mut needed = self.unsettled_in((topic, first), &unsettled)?;
+        // The size of the copies is not known yet. Requiring room for twice their share avoids most proposals that would fail.
+        self.backlogs_after_copy((topic, first), &unsettled, |(begin, count)| {
+            2 * block.byte_share(begin - first, count)
+        })?;
+        needed.extend(
+            state.key_index.range(first, first + u64::from(block.count)).map(|(offset, _)| (offset, 1)),
+        );
+        let needed = Some(union(needed)).filter(|needed| !needed.is_empty())?;
+        let slices = needed.iter().flat_map(|(offset, count)| self.locate(topic, *offset, *count)).collect();
+        let bytes = block.byte_share(0, needed.iter().map(|(_, count)| count).sum());
+        Some(CompactableBlock { topic, first, index: block.index, unsettled, slices, bytes })
+    }
+
+    /// Updates the compaction index for blocks that became or stopped being key-only, and for `entries`, which gained
+    /// or lost a block.
+    pub(super) fn update_compaction_index(&mut self, mut entries: BTreeSet<u64>, ctx: &mut Context<'_>) {
+        for (topic, first, index) in std::mem::take(&mut ctx.compaction_updates) {
+            let block = self.topics.get(&topic).and_then(|topic| topic.blocks.get(&first));
+            let sizes = block.filter(|block| block.index == index && block.is_key_only());
+            let sizes = sizes.map(|block| (block.newest_bytes(), u64::from(block.entry_bytes)));
+            self.compaction.update_block(index, (topic, first), sizes);
+            entries.insert(index);
+        }
+        if self.compaction.key_only.is_empty() {
+            return;
+        }
+        for index in entries {
+            self.compaction.update_sparse(index, self.blocks_per_entry.get(&index).copied().unwrap_or(0));
+        }
+    }
+
+    /// Builds from scratch the index that [`Self::update_compaction_index`] maintains incrementally.
+    pub(super) fn rebuild_compaction_index(&self) -> CompactionIndex {
+        let mut fresh = CompactionIndex::default();
+        for topic in self.topics.values().filter(|topic| !topic.key_index.is_empty()) {
+            for (first, block) in topic.blocks.iter().filter(|(_, block)| block.is_key_only()) {
+                let sizes = (block.newest_bytes(), u64::from(block.entry_bytes));
+                fresh.update_block(block.index, (topic.id, *first), Some(sizes));
+            }
+        }
+        let entries: Vec<u64> = fresh.key_only.keys().copied().collect();
+        entries.iter().for_each(|index| {
+            fresh.update_sparse(*index, self.blocks_per_entry.get(index).copied().unwrap_or(0))
+        });
+        fresh
+    }
+}

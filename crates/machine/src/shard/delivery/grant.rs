@@ -1,0 +1,278 @@
+//! Granting: leases a subscription's ready messages to consumers that have credit, and returns the credit when a lease
+//! ends.
+//!
+//! A message that has no attempts left is *isolated*: it is granted alone to an idle consumer, so that a crash or a
+//! timeout can be attributed to it.
+
+use super::consumer::{Consumer, Holding};
+use super::requeue::LeaseEndReason;
+use crate::op::applied::LeaseRun;
+use crate::rows::RowKey;
+use crate::shard::Shard;
+use crate::shard::context::Context;
+use crate::shard::subscription::{Lease, Subscription};
+use quorate_types::simulation;
+use quorate_types::{ConsumerId, SubscriptionId};
+use std::collections::BTreeMap;
+
+impl Shard {
+    /// Leases ready messages to consumers with credit, in order of position. Each round-robin pass divides the ready
+    /// messages evenly, so that one consumer does not receive a whole burst and none starves.
+    pub(crate) fn grant(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        // Found once, because no consumer becomes idle during a grant.
+        let mut idle = None;
+        while let Some(subscription) = self.subscriptions.get(&id) {
+            let turns = self.eligible_consumer_count(subscription).min(subscription.counters.ready);
+            if turns == 0 || subscription.grants_are_paused(ctx.now) {
+                return;
+            }
+            if subscription.config.kind.has_sticky_keys() {
+                return self.grant_by_key(id, ctx);
+            }
+            let all_served = (0..turns).all(|turn| self.grant_share(id, turns - turn, ctx));
+            if !all_served && !self.grant_isolated(id, &mut idle, ctx) {
+                return;
+            }
+        }
+    }
+
+    /// Leases the first message of the queue to an idle consumer if it must be delivered alone. Returns whether it was leased.
+    ///
+    /// Without an idle consumer the whole queue waits. Otherwise busy consumers would be refilled and never become idle.
+    fn grant_isolated(
+        &mut self,
+        id: SubscriptionId,
+        idle: &mut Option<std::vec::IntoIter<ConsumerId>>,
+        ctx: &mut Context<'_>,
+    ) -> bool {
+        let Some(subscription) = self.subscriptions.get(&id) else { return false };
+        let front = subscription.front().filter(|front| subscription.must_isolate(*front));
+        let is_deleted =
+            |front: &u64| subscription.ready.get(front).is_some_and(|run| self.is_deleting(run.topic));
+        let Some(front) = front.filter(|front| !is_deleted(front)) else { return false };
+        let idle = idle.get_or_insert_with(|| self.idle_consumers(subscription).into_iter());
+        let Some(next) = idle.find(|consumer| self.is_idle(*consumer)) else { return false };
+        let (Some(subscription), Some(consumer)) =
+            (self.subscriptions.get_mut(&id), self.consumers.get_mut(&next))
+        else {
+            return false;
+        };
+        lease_run(subscription, consumer, (front, 1), ctx) > 0
+    }
+
+    /// Consumers that hold no message and may be granted one, in round-robin order.
+    fn idle_consumers(&self, subscription: &Subscription) -> Vec<ConsumerId> {
+        let mut eligible_consumer_count = match subscription.config.kind.has_single_active_consumer() {
+            true => Vec::from_iter(grantable_active_consumer(subscription, &self.consumers)),
+            false => subscription.with_credit.levels(subscription.last_served).concat(),
+        };
+        eligible_consumer_count.retain(|consumer| self.is_idle(*consumer));
+        eligible_consumer_count
+    }
+
+    pub(crate) fn is_idle(&self, consumer: ConsumerId) -> bool {
+        self.consumers.get(&consumer).is_some_and(|consumer| consumer.outstanding == 0)
+    }
+
+    /// Whether a ready message could be leased now.
+    pub(crate) fn can_grant(&self, subscription: &Subscription) -> bool {
+        if subscription.config.kind.has_sticky_keys() {
+            return self.can_grant_by_key(subscription);
+        }
+        subscription.front().is_some_and(|front| match subscription.must_isolate(front) {
+            true => !self.idle_consumers(subscription).is_empty(),
+            false => self.eligible_consumer_count(subscription) > 0,
+        })
+    }
+
+    /// Number of consumers that take part in the next round-robin pass.
+    fn eligible_consumer_count(&self, subscription: &Subscription) -> u64 {
+        match subscription.config.kind.has_single_active_consumer() {
+            true => u64::from(grantable_active_consumer(subscription, &self.consumers).is_some()),
+            false => subscription.with_credit.count() as u64,
+        }
+    }
+
+    /// Grants the next consumer its even share of the ready messages. `turns` is the number of turns left in this pass.
+    /// Returns whether the pass can continue.
+    fn grant_share(&mut self, id: SubscriptionId, turns: u64, ctx: &mut Context<'_>) -> bool {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
+        let next = match subscription.config.kind.has_single_active_consumer() {
+            true => grantable_active_consumer(subscription, &self.consumers),
+            false => subscription.with_credit.next(subscription.last_served),
+        };
+        let Some(next) = next else { return false };
+        let Some(free) = self.consumers.get(&next).map(Consumer::available_credit) else { return false };
+        let mut remaining = subscription.counters.ready.div_ceil(turns).min(free);
+        while remaining > 0 {
+            if !self.purge_deleted_front(id, ctx) {
+                return false;
+            }
+            let (Some(subscription), Some(consumer)) =
+                (self.subscriptions.get_mut(&id), self.consumers.get_mut(&next))
+            else {
+                return false;
+            };
+            let front = subscription.front().filter(|front| !subscription.must_isolate(*front));
+            let Some(front) = front else { return false };
+            let granted = lease_run(subscription, consumer, (front, remaining), ctx);
+            if granted == 0 {
+                return false;
+            }
+            remaining -= granted;
+        }
+        true
+    }
+
+    /// Purges messages of deleted topics from the front of the queue. Returns `false` if the entry's budget ran out.
+    fn purge_deleted_front(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) -> bool {
+        while !self.deleting_topics.is_empty() {
+            let front = self.subscriptions.get(&id).and_then(|s| Some((s.front()?, s)));
+            let run = front.and_then(|(position, s)| s.ready.get(&position).map(|run| (position, *run)));
+            let Some((position, run)) = run else { return true };
+            if !self.deleting_topics.contains(&run.topic) {
+                return true;
+            }
+            let count = run.count;
+            if !self.purge_ready(id, position, count, ctx) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Removes a consumer and requeues all its leases. Only the first `written` messages ever granted to it count as
+    /// delivery attempts.
+    pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context<'_>) {
+        let Some(consumer) = self.consumers.get_mut(&id) else { return };
+        ctx.touch(consumer.row_key());
+        ctx.cancel_deliveries(id);
+        let subscription = consumer.subscription;
+        if let Some(state) = self.subscriptions.get_mut(&subscription) {
+            state.remove_consumer(consumer);
+            if let Some(identity) = consumer.identity {
+                state.identities.remove(&identity.token);
+            }
+            ctx.touch_subscription(subscription);
+        }
+        for position in std::mem::take(&mut consumer.lease_starts) {
+            let state = self.subscriptions.get_mut(&subscription);
+            let Some(lease) = state.and_then(|state| state.remove_lease(position, ctx)) else { continue };
+            if simulation::bug_enabled("leases of a detached consumer are dropped") {
+                continue;
+            }
+            let sent = written.saturating_sub(lease.granted_before);
+            self.requeue((subscription, position), &lease, sent, LeaseEndReason::Detached, ctx);
+        }
+        // Remove the consumer last, because `requeue` checks how many messages it held.
+        self.consumers.remove(&id);
+    }
+
+    /// Ends a whole lease and requeues its messages. All of them count as delivery attempts, because they may have been
+    /// sent.
+    pub(crate) fn end_lease(
+        &mut self,
+        id: SubscriptionId,
+        position: u64,
+        reason: LeaseEndReason,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let Some(lease) = subscription.remove_lease(position, ctx) else { return };
+        self.requeue((id, position), &lease, lease.count, reason, ctx);
+        self.restore_credit((id, lease.consumer), Some(position), None, lease.count);
+    }
+
+    /// Returns `count` messages of credit to a consumer. A lease no longer starts at `removed_start`, and one now
+    /// starts at `added_start`.
+    ///
+    /// Does nothing if the consumer has left the subscription: its ID may have been reused for another one.
+    pub(crate) fn restore_credit(
+        &mut self,
+        (subscription, id): (SubscriptionId, ConsumerId),
+        removed_start: Option<u64>,
+        added_start: Option<u64>,
+        count: u64,
+    ) {
+        let consumer = self.consumers.get_mut(&id).filter(|c| c.subscription == subscription);
+        let Some(consumer) = consumer else { return };
+        if let Some(removed_start) = removed_start {
+            consumer.lease_starts.remove(&removed_start);
+        }
+        consumer.lease_starts.extend(added_start);
+        consumer.outstanding = consumer.outstanding.saturating_sub(count);
+        if consumer.available_credit() > 0
+            && let Some(subscription) = self.subscriptions.get_mut(&subscription)
+            && subscription.consumers.contains(&id)
+        {
+            subscription.with_credit.insert(consumer);
+        }
+    }
+}
+
+/// The active consumer, if it has credit. `None` while a previously active consumer still holds messages: if those are
+/// requeued, they must be delivered first.
+fn grantable_active_consumer(
+    subscription: &Subscription,
+    consumers: &BTreeMap<ConsumerId, Consumer>,
+) -> Option<ConsumerId> {
+    let consumer = consumers.get(&subscription.active_consumer()?)?;
+    let is_sole_holder = consumer.outstanding == subscription.counters.leased
+        || simulation::bug_enabled("two consumers are active");
+    (is_sole_holder && consumer.available_credit() > 0).then_some(consumer.id)
+}
+
+/// Leases up to `max` messages of the run at `position` to a consumer, and returns how many.
+pub(crate) fn lease_run(
+    subscription: &mut Subscription,
+    consumer: &mut Consumer,
+    (position, max): (u64, u64),
+    ctx: &mut Context<'_>,
+) -> u64 {
+    let Some(run) = subscription.take_ready(position, max, ctx) else { return 0 };
+    let lease = Lease {
+        topic: run.topic,
+        offset: run.offset,
+        count: run.count,
+        attempt: run.attempts.saturating_add(1),
+        consumer: consumer.id,
+        deadline: ctx.now.after(subscription.config.lease_timeout),
+        granted_before: consumer.granted,
+        label: run.label,
+    };
+    consumer.granted += run.count;
+    consumer.outstanding += run.count;
+    consumer.lease_starts.insert(position);
+    consumer.holding = if consumer.outstanding > 1 {
+        Holding::Several
+    } else if subscription.config.is_last_attempt(run.attempts) {
+        simulation::reached("last attempt delivered in isolation");
+        Holding::Isolated
+    } else {
+        Holding::One
+    };
+    if consumer.available_credit() == 0 {
+        subscription.with_credit.remove(consumer);
+    }
+    if subscription.last_served.replace(consumer.id) != Some(consumer.id) {
+        ctx.touch(RowKey::Subscription(subscription.id));
+    }
+    ctx.touch(consumer.row_key());
+    ctx.deliver(consumer.node, consumer.id, lease.to_lease_run(position));
+    subscription.put_lease(position, lease, ctx);
+    run.count
+}
+
+impl Lease {
+    /// The lease in the form that the delivery code uses.
+    pub(crate) fn to_lease_run(self, position: u64) -> LeaseRun {
+        LeaseRun {
+            position,
+            topic: self.topic,
+            offset: self.offset,
+            count: self.count,
+            attempt: self.attempt,
+            granted_before: self.granted_before,
+        }
+    }
+}

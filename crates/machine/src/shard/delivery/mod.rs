@@ -1,0 +1,8 @@
+//! Delivery: the consumers of a subscription, how messages are leased to them, and what happens when a lease ends.
+
+pub(super) mod consumer;
+mod grant;
+mod grant_by_key;
+pub(super) mod key_affinity;
+pub(super) mod requeue;
+pub(super) mod round_robin;

@@ -1,0 +1,124 @@
+//! Requeuing: messages whose lease ended without an ack or a reject become ready again, wait for a backoff, or are
+//! dead-lettered after their last attempt.
+
+use crate::message::provenance::DeathReason;
+use crate::shard::subscription::delayed::DelayedRun;
+use crate::shard::timers::first_due;
+use crate::shard::{Context, Holding, Lease, ReadyRun, Shard};
+use quorate_types::SubscriptionId;
+use quorate_types::simulation;
+use std::time::Duration;
+
+/// Why a lease ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseEndReason {
+    /// The consumer nacked the message, which waits for the subscription's backoff.
+    Failed,
+    /// The lease expired. The message waits for the subscription's backoff.
+    TimedOut,
+    /// The consumer nacked the message with an explicit delay.
+    FailedWithDelay(Duration),
+    /// The consumer detached or its session ended. The message did not fail and is ready immediately.
+    Detached,
+    /// An earlier message with the same key was requeued. This message did not fail: it is ready immediately and is
+    /// never dead-lettered for this attempt.
+    OutOfOrder,
+}
+
+impl Shard {
+    /// Returns the messages of an ended lease to their positions. The attempt counts for the first `sent` of them.
+    ///
+    /// After its last attempt a message is dead-lettered, but only if it caused the failure. Otherwise it is delivered
+    /// once more, alone.
+    pub(crate) fn requeue(
+        &mut self,
+        (id, position): (SubscriptionId, u64),
+        lease: &Lease,
+        sent: u64,
+        reason: LeaseEndReason,
+        ctx: &mut Context<'_>,
+    ) {
+        let sent = sent.min(lease.count);
+        let (failed, unsent) = (lease.part(0, sent), lease.part(sent, lease.count - sent));
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        // Messages of a deleted topic, and leases from before a seek, are about to be purged and must not be
+        // dead-lettered.
+        let will_be_purged = subscription.leases_revoked || self.deleting_topics.contains(&lease.topic);
+        let caused_failure = match reason {
+            LeaseEndReason::Failed | LeaseEndReason::FailedWithDelay(_) => true,
+            LeaseEndReason::TimedOut | LeaseEndReason::Detached => {
+                self.consumers.get(&lease.consumer).is_some_and(|c| c.holding != Holding::Several)
+            }
+            LeaseEndReason::OutOfOrder => false,
+        };
+        let is_last = subscription.config.is_last_attempt(lease.attempt) && caused_failure && !will_be_purged;
+        if subscription.config.kind.has_sticky_keys() && (sent == 0 || !is_last) {
+            subscription.keys.record_requeue(lease.label.key, position);
+        }
+        if sent > 0 && !is_last {
+            subscription.counters.redelivered += sent;
+            let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
+            let run = to_ready_run(&failed, lease.attempt.saturating_sub(uncounted));
+            let delay = match reason {
+                LeaseEndReason::Failed | LeaseEndReason::TimedOut => {
+                    subscription.config.backoff.delay_after(lease.attempt)
+                }
+                LeaseEndReason::FailedWithDelay(delay) => delay,
+                LeaseEndReason::Detached | LeaseEndReason::OutOfOrder => Duration::ZERO,
+            };
+            if delay.is_zero() {
+                subscription.put_ready(position, run, ctx);
+            } else {
+                simulation::reached("message delayed");
+                subscription.put_delayed(position, DelayedRun { run, due: ctx.now.after(delay) }, ctx);
+            }
+        }
+        if sent < lease.count {
+            simulation::reached("unsent grant requeued");
+            let run = to_ready_run(&unsent, lease.attempt.saturating_sub(1));
+            subscription.put_ready(position + sent, run, ctx);
+        }
+        ctx.touch_subscription(id);
+        if sent > 0 && is_last {
+            simulation::reached("last attempt failed");
+            self.dead_letter_or_drop((id, position), &failed, DeathReason::MaxAttempts, ctx);
+        }
+    }
+
+    /// When a message is requeued, revokes and requeues later messages with the same key, to preserve per-key order.
+    /// Their holder finds out when its settlement is reported as stale.
+    pub(crate) fn revoke_out_of_order_leases(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        if !subscription.config.kind.has_sticky_keys() {
+            return;
+        }
+        for position in subscription.keys.take_out_of_order() {
+            simulation::reached("out-of-order lease revoked");
+            self.end_lease(id, position, LeaseEndReason::OutOfOrder, ctx);
+        }
+        // Requeuing the revoked leases recorded them too, but all later leases of their keys are already revoked.
+        if let Some(subscription) = self.subscriptions.get_mut(&id) {
+            subscription.keys.take_out_of_order();
+        }
+    }
+
+    /// Makes messages ready whose delay has ended, within the entry's budget.
+    pub(crate) fn end_delays(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        while let Some(subscription) = self.subscriptions.get_mut(&id) {
+            let Some(position) = first_due(&subscription.delay_times, ctx.now) else { return };
+            if !ctx.spend() {
+                return;
+            }
+            if let Some(delayed) = subscription.remove_delayed(position, ctx) {
+                subscription.put_ready(position, delayed.run, ctx);
+            }
+            ctx.touch_subscription(id);
+        }
+    }
+}
+
+/// The messages of a lease as a ready run.
+pub(crate) fn to_ready_run(lease: &Lease, attempts: u32) -> ReadyRun {
+    let Lease { topic, offset, count, label, .. } = *lease;
+    ReadyRun { topic, offset, count, attempts, label }
+}

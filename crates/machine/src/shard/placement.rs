@@ -1,0 +1,143 @@
+//! Topic placement: which topics and messages belong on this shard of a namespace.
+//!
+//! A topic is either on the *home shard* of its name, or *spread by key* over all shards. Forwarding and dead-lettering
+//! never cross shards, so each message is in one entry of one log. A shard learns its number when it is opened and
+//! enforces placement itself. A client with a wrong shard count or a node with a stale view therefore cannot store data
+//! where readers would not find it.
+
+use super::{Shard, Topic};
+use crate::config::TopicConfig;
+use crate::op::publishes::PublishView;
+use crate::op_error::{Entity, OpError, WrongShard};
+use quorate_types::{ShardPlace, SubscriptionName, TopicId, TopicName};
+
+impl Shard {
+    /// This shard's number and the number of shards in its namespace.
+    #[must_use]
+    pub fn place(&self) -> ShardPlace {
+        self.place
+    }
+
+    /// Whether a topic is spread by key over all shards of the namespace. `None` if the topic does not exist on this
+    /// shard.
+    #[must_use]
+    pub fn is_spread(&self, name: &TopicName) -> Option<bool> {
+        let topic = self.topics.get(&self.topic_names.get(name.as_str())?)?;
+        Some(topic.config.spread_by_key)
+    }
+
+    /// Sets the shard's number. The number never changes, so a refusal indicates a mistake by the caller.
+    pub(crate) fn set_place(&mut self, place: ShardPlace) -> Result<(), OpError> {
+        let before = std::mem::replace(&mut self.place, place);
+        match self.find_misplaced_topic().and_then(|id| self.topics.get(&id)) {
+            None => Ok(()),
+            Some(topic) => {
+                let topic = topic.name.clone();
+                self.place = before;
+                Err(WrongShard::ExistingTopic { topic, shard: place.shard }.into())
+            }
+        }
+    }
+
+    /// Checks that a new topic belongs on this shard.
+    pub(crate) fn check_home(&self, name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
+        if config.spread_by_key || self.place.is_home_of(name.as_str()) {
+            return Ok(());
+        }
+        Err(self.wrong_shard(name.as_str()).into())
+    }
+
+    /// Checks that the messages of a publish belong on this shard. Costs one comparison if the namespace has a single
+    /// shard.
+    pub(crate) fn check_publish_shard(&self, publish: &PublishView<'_>) -> Result<(), WrongShard> {
+        let (here, shards) = (self.place.shard, self.place.shards);
+        if !shards.is_sharded() {
+            return Ok(());
+        }
+        let topic = self.topic_names.get(publish.topic).and_then(|id| self.topics.get(&id));
+        let Some(topic) = topic else {
+            let at_home = self.place.is_home_of(publish.topic);
+            return if at_home { Ok(()) } else { Err(self.wrong_shard(publish.topic)) };
+        };
+        let keys = publish.runs.into_iter().map(|run| run.options.key).filter(|key| key.is_some());
+        let keys = keys.filter(|_| topic.config.spread_by_key);
+        match keys.map(|key| shards.shard_for_hash(key.low())).find(|shard| *shard != here) {
+            None => Ok(()),
+            Some(shard) => Err(WrongShard::Key {
+                topic: topic.name.clone(),
+                shard: here,
+                home: shard,
+                shards: shards.count(),
+            }),
+        }
+    }
+
+    /// Checks that the topic `to` exists on every shard on which the existing or new topic `from` does.
+    pub(crate) fn check_target_on_same_shards(
+        &self,
+        (from, config): (&TopicName, &TopicConfig),
+        to: TopicId,
+    ) -> Result<(), OpError> {
+        let is_single_shard = |to: &&Topic| config.spread_by_key && !to.config.spread_by_key;
+        match self.topics.get(&to).filter(is_single_shard).filter(|_| self.place.shards.is_sharded()) {
+            None => Ok(()),
+            Some(to) => {
+                Err(OpError::TargetNotSpread { from: Entity::Topic(from.clone()), to: to.name.clone() })
+            }
+        }
+    }
+
+    /// Looks up an alternate, forwarding or dead-letter target on this shard. `from` is the sender, for the error.
+    pub(crate) fn target_topic(&self, name: &TopicName, from: Entity) -> Result<TopicId, OpError> {
+        self.topic_id(name.as_str()).map_err(|error| match error {
+            OpError::WrongShard(_) => OpError::TargetNotSpread { from, to: name.clone() },
+            _ => error,
+        })
+    }
+
+    /// Checks that a topic can be a dead-letter topic. Subscriptions exist on every shard, so the topic must too.
+    pub(crate) fn check_dead_letter_target(
+        &self,
+        topic: TopicId,
+        subscription: &SubscriptionName,
+    ) -> Result<(), OpError> {
+        let is_single_shard = |topic: &&Topic| self.place.shards.is_sharded() && !topic.config.spread_by_key;
+        match self.topics.get(&topic).filter(is_single_shard) {
+            None => Ok(()),
+            Some(topic) => Err(OpError::TargetNotSpread {
+                from: Entity::Subscription(subscription.clone()),
+                to: topic.name.clone(),
+            }),
+        }
+    }
+
+    /// The refusal for a topic that does not exist on this shard.
+    pub(crate) fn topic_not_found(&self, name: &str) -> OpError {
+        if self.place.is_home_of(name) {
+            return OpError::TopicNotFound(name.to_owned());
+        }
+        self.wrong_shard(name).into()
+    }
+
+    fn wrong_shard(&self, name: &str) -> WrongShard {
+        let (here, shards) = (self.place.shard, self.place.shards);
+        let (home, count) = (shards.home_shard(name), shards.count());
+        WrongShard::Topic { topic: name.to_owned(), shard: here, home, shards: count }
+    }
+
+    /// Finds a topic that does not belong on this shard, or that is spread by key and forwards to a topic that is not.
+    pub(super) fn find_misplaced_topic(&self) -> Option<TopicId> {
+        if !self.place.shards.is_sharded() {
+            return None;
+        }
+        let mut topics = self.topics.values().filter(|topic| !topic.is_deleting());
+        let is_misplaced = |topic: &&Topic| {
+            let is_single_shard =
+                |id: TopicId| self.topics.get(&id).is_some_and(|to| !to.config.spread_by_key);
+            let spread = topic.config.spread_by_key;
+            let at_home = spread || self.place.is_home_of(topic.name.as_str());
+            !at_home || (spread && self.next_topics(topic).any(is_single_shard))
+        };
+        topics.find(is_misplaced).map(|topic| topic.id)
+    }
+}

@@ -1,0 +1,6 @@
+//! Read-only queries on a shard: views, statistics, peeking and tracing.
+
+pub(super) mod peek;
+pub(super) mod stats;
+pub(super) mod trace;
+pub(super) mod view;

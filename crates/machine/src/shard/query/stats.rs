@@ -1,0 +1,120 @@
+//! Statistics of a shard for monitoring. They are cheap to compute even for a large shard, and their size is bounded.
+
+use crate::message::counters::MessageCounters;
+use crate::shard::{DeadLettersView, Shard, Subscription, Topic};
+use quorate_types::{Millis, SubscriptionName, TopicName};
+
+/// Point-in-time statistics of a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShardStats {
+    /// The oldest topics, up to the requested number.
+    pub topics: Vec<TopicStats>,
+    /// Total number of topics.
+    pub topics_total: usize,
+    /// The oldest subscriptions, up to the requested number.
+    pub subscriptions: Vec<SubscriptionStats>,
+    /// Total number of subscriptions.
+    pub subscriptions_total: usize,
+    /// Number of unsettled messages in all subscriptions.
+    pub unsettled: u64,
+    /// Number of subscriptions whose counters do not add up. Anything but 0 indicates a bug.
+    pub violations: usize,
+    /// Number of consumers on all nodes.
+    pub consumers: usize,
+    /// Number of log entries whose payloads are still needed.
+    pub live_blocks: usize,
+    /// Bytes that compaction by key would free.
+    pub compactable_bytes: u64,
+}
+
+/// Statistics of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicStats {
+    /// The topic's name.
+    pub name: TopicName,
+    /// Total number of messages ever published.
+    pub published: u64,
+    /// Number of messages in retained blocks.
+    pub messages: u64,
+    /// Bytes in retained blocks.
+    pub bytes: u64,
+    /// Number of messages that matched no binding and were not retained.
+    pub unrouted: u64,
+    /// For a compacted topic: the number of keys, and the approximate bytes of their newest messages.
+    pub compacted: Option<(u64, u64)>,
+    /// Number of message IDs remembered for deduplication.
+    pub message_ids: u64,
+}
+
+/// Statistics of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubscriptionStats {
+    /// The subscription's name.
+    pub name: SubscriptionName,
+    /// Number of attached consumers.
+    pub consumers: usize,
+    /// Message counts by state and outcome.
+    pub counters: MessageCounters,
+    /// Bytes of all unsettled messages, if the backlog has a byte limit.
+    pub backlog_bytes: Option<u64>,
+    /// Log time at which the oldest unsettled message was stored.
+    pub oldest_stored: Option<Millis>,
+    /// The dead letters retained in the subscription.
+    pub dead_letters: DeadLettersView,
+}
+
+impl Shard {
+    /// Returns the shard's statistics, with details for at most `topics_max` topics and `subscriptions_max`
+    /// subscriptions.
+    #[must_use]
+    pub fn stats(&self, topics_max: usize, subscriptions_max: usize) -> ShardStats {
+        let topics = self.topics.values().filter(|topic| !topic.is_deleting());
+        let mut stats = ShardStats {
+            topics: topics.take(topics_max).map(topic_stats).collect(),
+            topics_total: self.topic_names.ids().count(),
+            subscriptions: Vec::new(),
+            subscriptions_total: self.subscription_names.len(),
+            unsettled: 0,
+            violations: 0,
+            consumers: self.consumers.len(),
+            live_blocks: self.blocks_per_entry.len(),
+            compactable_bytes: self.compactable_bytes(),
+        };
+        for subscription in self.subscriptions.values() {
+            // Skip deleted subscriptions that are still being emptied. A new subscription may already use the name.
+            if self.subscription_names.get(&subscription.name) != Some(&subscription.id) {
+                continue;
+            }
+            let counters = &subscription.counters;
+            stats.unsettled += counters.ready + counters.leased + counters.delayed;
+            stats.violations += usize::from(!counters.is_conserved());
+            if stats.subscriptions.len() < subscriptions_max {
+                stats.subscriptions.push(self.subscription_stats(subscription));
+            }
+        }
+        stats
+    }
+
+    fn subscription_stats(&self, subscription: &Subscription) -> SubscriptionStats {
+        SubscriptionStats {
+            name: subscription.name.clone(),
+            consumers: subscription.consumers.len(),
+            counters: subscription.counters,
+            backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes),
+            oldest_stored: self.oldest_stored(subscription),
+            dead_letters: subscription.view_dead_letters(),
+        }
+    }
+}
+
+fn topic_stats(topic: &Topic) -> TopicStats {
+    TopicStats {
+        name: topic.name.clone(),
+        published: topic.next_offset,
+        messages: topic.messages,
+        bytes: topic.bytes,
+        unrouted: topic.unrouted,
+        compacted: topic.config.compacted.then(|| (topic.key_index.count(), topic.newest_bytes)),
+        message_ids: topic.message_ids.count(),
+    }
+}

@@ -1,0 +1,119 @@
+//! Message tracing: the current state of one message in each subscription, and its outcome if the node still remembers
+//! it.
+
+use super::peek::{PeekedRun, PeekedState};
+use crate::message::finished::FinishedRun;
+use crate::shard::{Shard, Subscription};
+use quorate_types::{Selector, SubscriptionName, TopicId};
+use std::collections::BTreeMap;
+
+/// The most runs that one trace visits across all subscriptions, to bound its cost.
+const RUNS_MAX: u32 = 100_000;
+
+/// The state of a traced message in one subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TraceRoute {
+    /// The subscription's name.
+    pub subscription: SubscriptionName,
+    /// The current selectors that match the message. Empty if the message is no longer retained.
+    pub selectors: Vec<Selector>,
+    /// The subscription's backfill has not reached the message yet.
+    pub awaits_backfill: bool,
+    /// Where the message is unsettled or a dead letter. Has several elements only if the message was routed more than
+    /// once. If this and `outcomes` are empty, the message was never routed here or its outcome is no longer
+    /// remembered.
+    pub unsettled: Vec<PeekedRun>,
+    /// The message's outcomes, oldest first. There are several if it was routed more than once.
+    pub outcomes: Vec<FinishedRun>,
+    /// Whether the whole subscription was searched. If not, the message may be unsettled in the remaining part.
+    pub is_complete: bool,
+}
+
+impl Shard {
+    /// Traces a message through the subscriptions that are bound to its topic, have it unsettled, or have an outcome
+    /// for it, ordered by name. Visits up to 100,000 runs. `outcomes` are the remembered outcomes of the message.
+    #[must_use]
+    pub fn trace(
+        &self,
+        topic: TopicId,
+        offset: u64,
+        (subject, headers): (&str, &[(&str, &[u8])]),
+        outcomes: &[FinishedRun],
+    ) -> Vec<TraceRoute> {
+        let Some(state) = self.topics.get(&topic).filter(|topic| !topic.is_deleting()) else {
+            return Vec::new();
+        };
+        let block = state.blocks_in(offset, offset.saturating_add(1)).next().map(|(_, block)| block);
+        // The routing subject of a dead letter is the name of the subscription that dead-lettered it.
+        let origin = block.and_then(|block| block.origin.as_deref());
+        let death = origin.and_then(|origin| origin.provenance.death());
+        let subject = death.map_or(subject, |death| death.subscription.as_str());
+        let is_live = block.is_some_and(|block| block.unsettled > 0);
+        let mut visits_left = RUNS_MAX;
+        let names =
+            self.subscription_names.iter().filter_map(|(n, id)| Some((n, self.subscriptions.get(id)?)));
+        let route = |(name, subscription): (&SubscriptionName, &Subscription)| {
+            let (unsettled, is_complete) = match is_live {
+                true => self.find_occurrences(subscription, (topic, offset), &mut visits_left),
+                false => (Vec::new(), true),
+            };
+            let own = outcomes.iter().filter(|outcomes| outcomes.subscription == subscription.id);
+            let outcomes: Vec<FinishedRun> = own.copied().collect();
+            let bindings = state.bindings.get(&subscription.id);
+            if bindings.is_none() && unsettled.is_empty() && outcomes.is_empty() && is_complete {
+                return None;
+            }
+            let bound = bindings.into_iter().flat_map(BTreeMap::iter);
+            let selects = |s: &Selector| block.is_some() && s.matches(subject, headers.iter().copied());
+            let selectors = bound.filter(|(selector, b)| b.from <= offset && selects(selector));
+            Some(TraceRoute {
+                subscription: name.clone(),
+                selectors: selectors.map(|(selector, _)| selector.clone()).collect(),
+                awaits_backfill: state.backfills.get(&subscription.id).is_some_and(|at| at.cursor <= offset),
+                unsettled,
+                outcomes,
+                is_complete,
+            })
+        };
+        names.filter_map(route).collect()
+    }
+
+    /// Returns all occurrences of a message in a subscription, and whether the whole subscription was searched.
+    fn find_occurrences(
+        &self,
+        subscription: &Subscription,
+        (topic, offset): (TopicId, u64),
+        visits_left: &mut u32,
+    ) -> (Vec<PeekedRun>, bool) {
+        let mut found = Vec::new();
+        let mut next = subscription.next_run_start(0);
+        while let Some(position) = next {
+            let Some(run) = subscription.run_at(position) else { break };
+            if *visits_left == 0 {
+                return (found, false);
+            }
+            *visits_left -= 1;
+            let end = run.offset.saturating_add(run.count);
+            if run.topic == topic && (run.offset..end).contains(&offset) {
+                let at = position + (offset - run.offset);
+                let is_not_purged = at >= subscription.purge_end(run.is_leased);
+                let peeked = self.peek_at(subscription, position, offset - run.offset);
+                found.extend(peeked.filter(|_| is_not_purged));
+            }
+            next = subscription.next_run_start(position.saturating_add(run.count));
+        }
+        let dead = subscription.dead_letters.next_from_topic(topic, (offset, offset.saturating_add(1)));
+        let dead = dead.and_then(|(number, _)| subscription.dead_letters.next_in(number, number));
+        found.extend(dead.and_then(|(number, letters)| self.peek_dead(subscription, number, &letters)));
+        (found, true)
+    }
+
+    /// Describes the message that follows the first `skip` messages of the run at `position`.
+    fn peek_at(&self, subscription: &Subscription, position: u64, skip: u64) -> Option<PeekedRun> {
+        let place = (position + skip, skip);
+        let ready = || self.peek_run(place, subscription.ready.get(&position)?, PeekedState::Ready);
+        let leased = || self.peek_lease(place, subscription.leases.get(&position)?);
+        let delayed = || self.peek_delayed(place, subscription.delayed.get(&position)?);
+        ready().or_else(leased).or_else(delayed).map(|peeked| PeekedRun { count: 1, ..peeked })
+    }
+}

@@ -1,0 +1,412 @@
+//! Read-only queries on a shard, and the point-in-time views of topics, subscriptions and consumers that they return.
+
+use crate::config::{SubscriptionConfig, TopicConfig};
+use crate::message::counters::MessageCounters;
+use crate::message::provenance::Provenance;
+use crate::op::applied::LeaseRun;
+use crate::shard::topic::Piece;
+use crate::shard::{Consumer, DeadLettersView, Mark, Shard, Subscription, Topic};
+use quorate_types::{
+    ConsumerId, Filter, MarkName, Millis, NodeId, Selector, SubscriptionId, SubscriptionName, TopicId,
+    TopicName,
+};
+use std::collections::BTreeMap;
+
+/// A binding from a topic to a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BindingView {
+    /// The source topic.
+    pub topic: TopicName,
+    /// The subscription that receives the messages.
+    pub subscription: SubscriptionName,
+    /// Selects the messages to route.
+    pub selector: Selector,
+}
+
+/// A binding that forwards messages from one topic to another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicBindingView {
+    /// The source topic.
+    pub from: TopicName,
+    /// The destination topic.
+    pub to: TopicName,
+    /// Selects the messages to forward.
+    pub filter: Filter,
+}
+
+/// A point-in-time view of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicView {
+    /// The topic's ID.
+    pub id: TopicId,
+    /// The topic's name.
+    pub name: TopicName,
+    /// The topic's settings.
+    pub config: TopicConfig,
+    /// The oldest retained offset, or `next_offset` if no message is retained.
+    pub first_offset: u64,
+    /// Offset of the next message, which is also the number of messages ever published.
+    pub next_offset: u64,
+    /// Number of messages in retained blocks.
+    pub messages: u64,
+    /// Bytes in retained blocks.
+    pub bytes: u64,
+    /// Number of messages that matched no binding, were not forwarded, and were not retained for retention or a
+    /// backfill.
+    pub unrouted: u64,
+    /// Number of keys whose newest message is retained.
+    pub keys: u64,
+    /// Approximate bytes of the newest messages of all keys.
+    pub newest_bytes: u64,
+    /// Number of message IDs remembered for deduplication.
+    pub message_ids: u64,
+    /// Number of the topic's messages that subscriptions retain as dead letters. They are deleted with the topic.
+    pub dead_letters: u64,
+    /// Bindings to subscriptions, ordered by subscription and selector.
+    pub bindings: Vec<BindingView>,
+    /// Bindings to other topics, ordered by topic and filter.
+    pub topic_bindings: Vec<TopicBindingView>,
+}
+
+/// Progress of a subscription's backfill from one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackfillView {
+    /// The topic's name.
+    pub topic: TopicName,
+    /// The next offset that the backfill will examine.
+    pub offset: u64,
+    /// The offset at which the backfill ends if no more messages are published.
+    pub next_offset: u64,
+}
+
+/// A point-in-time view of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubscriptionView {
+    /// The subscription's ID.
+    pub id: SubscriptionId,
+    /// The subscription's name.
+    pub name: SubscriptionName,
+    /// The subscription's settings.
+    pub config: SubscriptionConfig,
+    /// Number of attached consumers.
+    pub consumers: u32,
+    /// The active consumer, if the subscription's kind has one: the highest-ranked consumer, or its predecessor while
+    /// that still holds messages.
+    pub active: Option<ConsumerId>,
+    /// Message counts by state and outcome.
+    pub counters: MessageCounters,
+    /// Bytes of all unsettled messages, if the backlog has a byte limit.
+    pub backlog_bytes: Option<u64>,
+    /// Position of the oldest message that is not settled.
+    pub oldest_unsettled: Option<u64>,
+    /// Log time at which the oldest unsettled message was stored.
+    pub oldest_stored: Option<Millis>,
+    /// The dead letters retained in the subscription.
+    pub dead_letters: DeadLettersView,
+    /// The subscription's bindings, ordered by topic and selector.
+    pub bindings: Vec<BindingView>,
+    /// Backfills that have not reached the end of their topic.
+    pub backfills: Vec<BackfillView>,
+    /// The subscription's marks, ordered by name.
+    pub marks: Vec<MarkView>,
+}
+
+/// A mark: a saved point to which a subscription can seek.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MarkView {
+    /// The mark's name.
+    pub name: MarkName,
+    /// Log time at which the mark was created.
+    pub at: Millis,
+    /// The oldest offset that was unsettled in each topic that was bound at that time and still exists.
+    pub offsets: Vec<(TopicName, u64)>,
+}
+
+/// A point-in-time view of a consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerView {
+    /// The consumer's ID.
+    pub consumer: ConsumerId,
+    /// The node to which the consumer is attached.
+    pub node: NodeId,
+    /// The consumer's subscription.
+    pub subscription: SubscriptionId,
+    /// The subscription's name.
+    pub subscription_name: SubscriptionName,
+    /// The most messages that the consumer may hold at once.
+    pub credit: u32,
+    /// Number of messages that the consumer holds.
+    pub outstanding: u64,
+    /// Consumers with a higher priority are served first.
+    pub priority: i32,
+}
+
+/// The location of consecutive messages of a topic in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockSlice {
+    /// Index of the log entry.
+    pub index: u64,
+    /// Byte position of the first fragment in the entry's block.
+    pub fragment: u32,
+    /// Index of the first message, counted from the start of that fragment.
+    pub slot: u32,
+    /// Offset of the first message.
+    pub offset: u64,
+    /// Number of messages.
+    pub count: u32,
+    /// Log time at which the topic stored the messages.
+    pub timestamp: Millis,
+    /// For dead-lettered or forwarded messages: where they came from and why. Its offset is that of the first message.
+    pub provenance: Option<Box<Provenance>>,
+}
+
+impl Shard {
+    /// Looks up a topic by name.
+    #[must_use]
+    pub fn topic(&self, name: &TopicName) -> Option<TopicView> {
+        let topic = self.topic_names.get(name.as_str()).and_then(|id| self.topics.get(&id))?;
+        let dead_letters =
+            self.subscriptions.values().map(|s| s.dead_letters.count_from_topic(topic.id)).sum();
+        Some(self.view_topic(topic, dead_letters))
+    }
+
+    /// The name of a topic, even if it is being deleted.
+    #[must_use]
+    pub fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
+        self.topics.get(&id).map(|t| &t.name)
+    }
+
+    /// All topics, ordered by name.
+    #[must_use]
+    pub fn topics(&self) -> Vec<TopicView> {
+        let topics = self.topic_names.ids().filter_map(|id| self.topics.get(&id));
+        let mut dead_letters: BTreeMap<TopicId, u64> = BTreeMap::new();
+        for (_, dead_run) in self.subscriptions.values().flat_map(|s| s.dead_letters.runs()) {
+            *dead_letters.entry(dead_run.run.topic).or_default() += dead_run.run.count;
+        }
+        topics.map(|t| self.view_topic(t, dead_letters.get(&t.id).copied().unwrap_or(0))).collect()
+    }
+
+    /// Looks up a subscription by name.
+    #[must_use]
+    pub fn subscription(&self, name: &SubscriptionName) -> Option<SubscriptionView> {
+        let id = self.subscription_names.get(name)?;
+        self.subscriptions.get(id).map(|s| self.view_subscription(s))
+    }
+
+    /// All subscriptions, ordered by name.
+    #[must_use]
+    pub fn subscriptions(&self) -> Vec<SubscriptionView> {
+        let all = self.subscription_names.values().filter_map(|id| self.subscriptions.get(id));
+        all.map(|s| self.view_subscription(s)).collect()
+    }
+
+    /// Locations of the retained messages in `offset..offset + count`, in order of offset.
+    #[must_use]
+    pub fn locate(&self, topic: TopicId, offset: u64, count: u64) -> Vec<BlockSlice> {
+        let Some(topic) = self.topics.get(&topic) else { return Vec::new() };
+        let end = offset.saturating_add(count);
+        let slice = |Piece { first, block, begin, count, timestamp }: Piece<'_>| {
+            let skipped = u32::try_from(begin - first).ok()?;
+            let origin = block.origin.as_deref().map(|origin| origin.skip(skipped));
+            Some(BlockSlice {
+                index: block.index,
+                fragment: block.fragment,
+                slot: origin.as_ref().map_or(skipped, |origin| origin.slot),
+                offset: begin,
+                count: u32::try_from(count).ok()?,
+                timestamp,
+                provenance: origin.map(|origin| Box::new(origin.provenance)),
+            })
+        };
+        topic.pieces(offset, end).filter_map(slice).collect()
+    }
+
+    /// The first retained offset with a timestamp at or after `time`, or the next offset if there is none.
+    #[must_use]
+    pub fn offset_at(&self, topic: TopicId, time: Millis) -> u64 {
+        self.topics.get(&topic).map_or(0, |topic| topic.offset_at(time))
+    }
+
+    /// Offset of the oldest of a topic's newest `count` retained messages. Searches at most 10,000 blocks.
+    #[must_use]
+    pub fn offset_of_newest(&self, topic: TopicId, count: u64) -> u64 {
+        self.topics.get(&topic).map_or(0, |topic| topic.offset_of_newest(count))
+    }
+
+    /// Whether the shard has any consumer, including those of ended sessions that still hold leases.
+    #[must_use]
+    pub fn has_consumers(&self) -> bool {
+        !self.consumers.is_empty()
+    }
+
+    /// The consumers that are attached to a node, ordered by ID. Excludes consumers of ended sessions.
+    #[must_use]
+    pub fn consumers_on_node(&self, node: NodeId) -> Vec<ConsumerView> {
+        let here = self.consumers.values().filter(|c| c.node == node);
+        let view = |c: &Consumer| {
+            let subscription = self.subscriptions.get(&c.subscription)?;
+            subscription.consumers.contains(&c.id).then(|| view_consumer(c, subscription))
+        };
+        here.filter_map(view).collect()
+    }
+
+    /// The consumers that are attached to a subscription: ordered by rank if only one is active at a time, otherwise by
+    /// ID.
+    #[must_use]
+    pub fn consumers_of_subscription(&self, name: &SubscriptionName) -> Vec<ConsumerView> {
+        let id = self.subscription_names.get(name);
+        let Some(subscription) = id.and_then(|id| self.subscriptions.get(id)) else { return Vec::new() };
+        let all = subscription.consumers.iter().filter_map(|id| self.consumers.get(id));
+        let mut all: Vec<&Consumer> = all.collect();
+        if subscription.config.kind.has_single_active_consumer() {
+            all.sort_unstable_by_key(|c| c.rank());
+        }
+        all.into_iter().map(|c| view_consumer(c, subscription)).collect()
+    }
+
+    fn active_consumer(&self, subscription: &Subscription) -> Option<ConsumerId> {
+        let first = subscription.active_consumer()?;
+        let holds = |id: &&ConsumerId| self.consumers.get(*id).is_some_and(|c| c.outstanding > 0);
+        let idle = self.consumers.get(&first).is_none_or(|c| c.outstanding == 0);
+        let former =
+            subscription.consumers.iter().find(holds).filter(|_| idle && subscription.counters.leased > 0);
+        Some(former.copied().unwrap_or(first))
+    }
+
+    /// A consumer's leases, in order of position.
+    #[must_use]
+    pub fn leases_of(&self, consumer: ConsumerId) -> Vec<LeaseRun> {
+        let Some(consumer) = self.consumers.get(&consumer) else { return Vec::new() };
+        let Some(subscription) = self.subscriptions.get(&consumer.subscription) else { return Vec::new() };
+        let lease = |p: &u64| subscription.leases.get(p).map(|l| l.to_lease_run(*p));
+        consumer.lease_starts.iter().filter_map(lease).collect()
+    }
+
+    /// The parts of a granted run that the consumer still holds in the same attempt, in order of position. Empty if a
+    /// seek has revoked the leases.
+    #[must_use]
+    pub fn still_leased(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
+        let Some(state) = self.consumers.get(&consumer) else { return Vec::new() };
+        let subscription = self.subscriptions.get(&state.subscription).filter(|s| !s.leases_revoked);
+        let Some(subscription) = subscription else { return Vec::new() };
+        let end = run.position.saturating_add(run.count);
+        let before = state.lease_starts.range(..run.position).next_back();
+        let leases = before.into_iter().chain(state.lease_starts.range(run.position..end));
+        let part = |position: &u64| {
+            let lease = subscription.leases.get(position)?;
+            let (from, to) = (run.position.max(*position), end.min(position.saturating_add(lease.count)));
+            let (skipped, wanted) = (from - run.position, from - position);
+            let same = lease.attempt == run.attempt
+                && lease.topic == run.topic
+                && lease.granted_before + wanted == run.granted_before + skipped;
+            (from < to && same).then(|| LeaseRun {
+                position: from,
+                offset: run.offset + skipped,
+                count: to - from,
+                granted_before: run.granted_before + skipped,
+                ..*run
+            })
+        };
+        leases.filter_map(part).collect()
+    }
+
+    /// The lease timeout of a consumer's subscription. `None` if the consumer is not attached.
+    #[must_use]
+    pub fn lease_timeout(&self, consumer: ConsumerId) -> Option<std::time::Duration> {
+        let subscription = self.subscriptions.get(&self.consumers.get(&consumer)?.subscription)?;
+        Some(subscription.config.lease_timeout)
+    }
+
+    fn view_topic(&self, topic: &Topic, dead_letters: u64) -> TopicView {
+        let selectors = topic.bindings.iter().flat_map(|(id, all)| all.keys().map(move |s| (id, s)));
+        let binding = |(id, selector): (&SubscriptionId, &Selector)| {
+            let subscription = self.subscriptions.get(id)?.name.clone();
+            Some(BindingView { topic: topic.name.clone(), subscription, selector: selector.clone() })
+        };
+        let filters = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
+        let topic_bindings = |(id, filter): (&TopicId, &Filter)| {
+            let to = self.topics.get(id)?.name.clone();
+            Some(TopicBindingView { from: topic.name.clone(), to, filter: filter.clone() })
+        };
+        TopicView {
+            id: topic.id,
+            name: topic.name.clone(),
+            config: topic.config.clone(),
+            first_offset: topic.first_offset(),
+            next_offset: topic.next_offset,
+            messages: topic.messages,
+            bytes: topic.bytes,
+            unrouted: topic.unrouted,
+            keys: topic.key_index.count(),
+            newest_bytes: topic.newest_bytes,
+            message_ids: topic.message_ids.count(),
+            dead_letters,
+            bindings: selectors.filter_map(binding).collect(),
+            topic_bindings: filters.filter_map(topic_bindings).collect(),
+        }
+    }
+
+    pub(crate) fn oldest_stored(&self, subscription: &Subscription) -> Option<Millis> {
+        let run = subscription.run_at(subscription.oldest_unsettled()?)?;
+        let mut pieces = self.topics.get(&run.topic)?.pieces(run.offset, run.offset.saturating_add(1));
+        pieces.next().map(|piece| piece.timestamp)
+    }
+
+    fn view_subscription(&self, subscription: &Subscription) -> SubscriptionView {
+        let topics = self.bound_topics(subscription);
+        let bindings = topics.iter().flat_map(|topic| {
+            let selectors = topic.bindings.get(&subscription.id).into_iter().flat_map(BTreeMap::keys);
+            selectors.map(|selector| BindingView {
+                topic: topic.name.clone(),
+                subscription: subscription.name.clone(),
+                selector: selector.clone(),
+            })
+        });
+        let backfills = topics.iter().filter_map(|topic| {
+            // A backfill that selects by headers never ends, so report it only while it is behind.
+            let at = topic.backfills.get(&subscription.id).filter(|at| at.cursor < topic.next_offset)?;
+            let (topic, next_offset) = (topic.name.clone(), topic.next_offset);
+            Some(BackfillView { topic, offset: at.cursor, next_offset })
+        });
+        SubscriptionView {
+            id: subscription.id,
+            name: subscription.name.clone(),
+            config: subscription.config.clone(),
+            consumers: u32::try_from(subscription.consumers.len()).unwrap_or(u32::MAX),
+            active: self.active_consumer(subscription),
+            counters: subscription.counters,
+            backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes),
+            oldest_unsettled: subscription.oldest_unsettled(),
+            oldest_stored: self.oldest_stored(subscription),
+            dead_letters: subscription.view_dead_letters(),
+            bindings: bindings.collect(),
+            backfills: backfills.collect(),
+            marks: subscription.marks.iter().map(|(name, mark)| self.view_mark(name, mark)).collect(),
+        }
+    }
+
+    fn view_mark(&self, name: &MarkName, mark: &Mark) -> MarkView {
+        let if_exists = |(id, offset): &(TopicId, u64)| {
+            let topic = self.topics.get(id).filter(|topic| !topic.is_deleting())?;
+            Some((topic.name.clone(), *offset))
+        };
+        MarkView {
+            name: name.clone(),
+            at: mark.at,
+            offsets: mark.offsets.iter().filter_map(if_exists).collect(),
+        }
+    }
+}
+
+fn view_consumer(c: &Consumer, subscription: &Subscription) -> ConsumerView {
+    ConsumerView {
+        consumer: c.id,
+        node: c.node,
+        subscription: c.subscription,
+        subscription_name: subscription.name.clone(),
+        credit: c.credit,
+        outstanding: c.outstanding,
+        priority: c.priority,
+    }
+}

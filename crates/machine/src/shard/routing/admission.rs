@@ -1,0 +1,201 @@
+//! Admission control: refuses a publish if it would exceed the backlog limit of a subscription that rejects publishes
+//! when full.
+//!
+//! The check runs before anything is stored and covers every topic to which the publish is forwarded. In a commit,
+//! settlements that finish messages free up room first, and the dead letters that they create take up room, as they
+//! will when the commit is applied.
+
+use crate::message::provenance::DeathReason;
+use crate::op::publishes::PublishView;
+use crate::op::settlement::{Settlement, Verdict};
+use crate::op_error::OpError;
+use crate::shard::subscription::backlog::byte_share;
+use crate::shard::{Block, Context, RemovedRun, Routing, Shard, Subscription, TopicRouting};
+use quorate_types::{ConsumerId, SubscriptionId, simulation};
+use std::collections::BTreeMap;
+
+/// The projected effect of an operation on the subscriptions that can refuse publishes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BacklogProjection(BTreeMap<SubscriptionId, BacklogDelta>);
+
+/// Projected changes of one subscription, as pairs of messages and bytes. Backlog bytes are counted only if they are
+/// limited.
+#[derive(Clone, Copy, Debug, Default)]
+struct BacklogDelta {
+    added: (u64, u64),
+    removed: (u64, u64),
+    /// Messages that stay in the subscription as dead letters.
+    dead_lettered: (u64, u64),
+    /// Some of the added messages are published. Dead letters alone never cause a refusal.
+    is_published: bool,
+}
+
+impl Shard {
+    /// Refuses all of the publishes if they would exceed a subscription's backlog limit. `projection` holds the effects
+    /// of the earlier parts of the same operation.
+    pub(crate) fn check_backlogs<'a>(
+        &self,
+        publishes: impl IntoIterator<Item = (&'a PublishView<'a>, &'a Routing)>,
+        projection: &BacklogProjection,
+    ) -> Result<(), OpError> {
+        if self.backlog_limits.rejecting == 0 {
+            return Ok(());
+        }
+        let mut projection = projection.clone();
+        for (publish, routing) in publishes {
+            self.check_dead_letter_limits(routing)?;
+            let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
+            self.project_block(&mut projection, routing, (publish.fragment_bytes, count), None);
+        }
+        for (id, BacklogDelta { added, removed, is_published, .. }) in projection.0 {
+            let Some(subscription) = self.subscriptions.get(&id).filter(|_| is_published) else { continue };
+            let before = (subscription.backlog(), subscription.backlog_bytes);
+            let after =
+                |before: u64, leaves: u64, comes: u64| before.saturating_sub(leaves).saturating_add(comes);
+            let messages = after(before.0, removed.0, added.0);
+            let bytes = after(before.1, removed.1, added.1);
+            let limit = subscription.config.backlog;
+            let full = limit.exceeded_by(messages, bytes).is_some();
+            if full && !simulation::bug_enabled("a full backlog accepts publishes") {
+                simulation::reached("publish refused for a full backlog");
+                return Err(backlog_full(subscription, (messages, bytes)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a publish that reaches a subscription whose dead letters would otherwise grow beyond their limit without bound.
+    fn check_dead_letter_limits(&self, routing: &Routing) -> Result<(), OpError> {
+        let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
+        let full = routes
+            .filter_map(|(id, _)| self.subscriptions.get(id))
+            .find(|s| s.config.rejects_at_dead_letter_limit() && s.dead_letters_are_full());
+        let Some(Subscription { name, .. }) = full else { return Ok(()) };
+        Err(OpError::DeadLettersFull(name.clone()))
+    }
+
+    /// Projects which messages a settlement removes from its subscription, and where its dead letters go. The consumer
+    /// must hold the leases.
+    /// Subtracts the same steps from `steps_left` as applying the settlement will.
+    pub(crate) fn project_settlement(
+        &self,
+        consumer: ConsumerId,
+        id: SubscriptionId,
+        settlement: &Settlement,
+        projection: &mut BacklogProjection,
+        steps_left: &mut u64,
+        ctx: &Context<'_>,
+    ) {
+        let Some(subscription) = self.subscriptions.get(&id).filter(|_| self.backlog_limits.rejecting > 0)
+        else {
+            return;
+        };
+        for position in self.candidate_leases(consumer, settlement.first, settlement.last) {
+            let Some(lease) = subscription.leases.get(&position) else { continue };
+            let (begin, end) = (
+                settlement.first.max(position),
+                settlement.last.saturating_add(1).min(position + lease.count),
+            );
+            if begin >= end {
+                continue;
+            }
+            let death = match settlement.verdict {
+                Verdict::Ack => None,
+                Verdict::Reject => Some(DeathReason::Rejected),
+                Verdict::Nack | Verdict::NackAfter { .. }
+                    if subscription.config.is_last_attempt(lease.attempt) =>
+                {
+                    Some(DeathReason::MaxAttempts)
+                }
+                Verdict::Nack | Verdict::NackAfter { .. } | Verdict::Extend | Verdict::Release => continue,
+            };
+            let removed = RemovedRun::from(&lease.part(begin - position, end - begin));
+            let count = death.map_or(removed.count, |reason| {
+                self.project_dead_letters(id, &removed, reason, projection, steps_left, ctx)
+            });
+            if subscription.config.backlog.rejects_publishes() {
+                let delta = projection.0.entry(id).or_default();
+                delta.removed.0 += count;
+                let weighed = self.topics.get(&removed.topic).filter(|_| subscription.tracks_bytes());
+                delta.removed.1 +=
+                    weighed.map_or(0, |topic| topic.bytes_in_range(removed.offset, count, u32::MAX));
+            }
+        }
+    }
+
+    /// Projects the dead-lettering of failed messages and returns how many leave the queue. The others are requeued,
+    /// because the subscription's dead letters are at their limit.
+    fn project_dead_letters(
+        &self,
+        id: SubscriptionId,
+        removed: &RemovedRun,
+        reason: DeathReason,
+        projection: &mut BacklogProjection,
+        steps_left: &mut u64,
+        ctx: &Context<'_>,
+    ) -> u64 {
+        let Some(subscription) = self.subscriptions.get(&id) else { return 0 };
+        let target = self.dead_letter_topic(id);
+        let dead_letters =
+            target.map_or_else(Vec::new, |_| self.dead_letter_blocks(id, removed, reason, ctx.now));
+        let mut stored = 0;
+        for (block, run) in dead_letters {
+            let routing =
+                target.and_then(|target| self.route_dead_letters(target, &[run], &block, steps_left));
+            let Some(routing) = routing else { continue };
+            stored += u64::from(block.count);
+            self.project_block(projection, &routing, (block.bytes, block.count), Some(&block));
+        }
+        if !subscription.retains_dead_letters() || stored == removed.count {
+            return removed.count;
+        }
+        let bytes = |count| {
+            self.topics.get(&removed.topic).map_or(0, |t| t.bytes_in_range(removed.offset, count, u32::MAX))
+        };
+        let delta = projection.0.entry(id).or_default();
+        let rest = removed.count - stored;
+        let retained = subscription.room_for_dead_letters((rest, bytes(rest)), delta.dead_lettered);
+        delta.dead_lettered = (delta.dead_lettered.0 + retained, delta.dead_lettered.1 + bytes(retained));
+        stored + retained
+    }
+
+    /// Projects what storing a block adds to each subscription. `block` is its size in bytes and messages.
+    /// `dead_letters` is the block itself if it holds dead letters rather than published messages.
+    fn project_block(
+        &self,
+        projection: &mut BacklogProjection,
+        routing: &Routing,
+        block: (u32, u32),
+        dead_letters: Option<&Block>,
+    ) {
+        for (at, TopicRouting { received, routes, .. }) in routing.topics.iter().enumerate() {
+            for (id, (start, count)) in routes.iter().filter(|(id, _)| !self.is_cycle(dead_letters, *id)) {
+                let rejecting = self.subscriptions.get(id).filter(|s| s.config.backlog.rejects_publishes());
+                let Some(subscription) = rejecting else { continue };
+                let delta = projection.0.entry(*id).or_default();
+                delta.added.0 += count;
+                delta.is_published |= dead_letters.is_none();
+                if !subscription.tracks_bytes() {
+                    continue;
+                }
+                let before = received.partition_point(|(begin, _)| begin <= start);
+                let Some(piece) = before.checked_sub(1).and_then(|at| received.get(at)) else { continue };
+                // In a downstream topic, each forwarded range is a separate block with its share of the bytes.
+                let bytes = byte_share(block, 0, piece.1);
+                let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
+                let own = if at == 0 { block } else { (to_u32(bytes), to_u32(piece.1)) };
+                delta.added.1 += byte_share(own, start - piece.0, *count);
+            }
+        }
+    }
+}
+
+/// The error for a publish after which the backlog would have this many messages and bytes, which exceeds its limit.
+fn backlog_full(state: &Subscription, (messages, bytes): (u64, u64)) -> OpError {
+    let (subscription, limit) = (state.name.clone(), state.config.backlog);
+    if let Some(max) = limit.messages_max.filter(|max| messages > *max) {
+        return OpError::BacklogMessagesFull { subscription, before: state.backlog(), after: messages, max };
+    }
+    let max = limit.bytes_max.unwrap_or(u64::MAX);
+    OpError::BacklogBytesFull { subscription, before: state.backlog_bytes, after: bytes, max }
+}

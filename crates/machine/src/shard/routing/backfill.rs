@@ -1,0 +1,336 @@
+//! Backfill: routing a topic's older messages to a subscription whose binding starts in the past.
+//!
+//! A cursor moves from the binding's start to the end of the topic. Messages below the cursor have been routed. All
+//! later ones, including those published during the backfill, are routed only by the cursor, which preserves order and
+//! prevents duplicates. When the cursor reaches the end, publishes route directly again. Until then the topic retains
+//! all blocks from the cursor on.
+//!
+//! If a filter matches every message, the state machine advances the cursor by itself in ticks. Other filters need the
+//! subjects, and some subscriptions and messages need the message options. Only the payloads have those, so the leader
+//! *scans* them and proposes the matches ([`crate::Op::Backfill`]).
+//!
+//! A selector on headers always needs the payloads, so its backfill never ends: the cursor waits at the end of the
+//! topic, and the leader is notified of each new publish. The subscription's other selectors use the same cursor, to
+//! preserve order.
+
+use crate::message::options::MessageOptions;
+use crate::rows::RowKey;
+use crate::shard::context::Context;
+use crate::shard::timers::TimerTask;
+use crate::shard::topic::Piece;
+use crate::shard::{ReadyRun, Shard, Topic};
+use quorate_types::{Selector, SubscriptionId, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+
+/// Progress of a subscription's backfill from one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Backfill {
+    /// All matching messages below this offset have been routed, each binding counting from its own start.
+    pub(crate) cursor: u64,
+    /// Changes whenever the selectors change, which invalidates scans in flight.
+    pub(crate) version: u64,
+}
+
+/// A range of a topic whose payloads the leader must scan to advance a backfill.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scan {
+    /// The topic to scan.
+    pub topic: TopicId,
+    /// The subscription that is being backfilled.
+    pub subscription: SubscriptionId,
+    /// Version of the selectors.
+    pub version: u64,
+    /// First offset to scan.
+    pub from: u64,
+    /// End of the range, exclusive. The leader may stop earlier.
+    pub to: u64,
+    /// A message matches if any of these selectors matches.
+    pub selectors: Vec<Selector>,
+}
+
+/// The next step of a backfill cursor.
+enum BackfillStep {
+    /// No retained messages are left.
+    End,
+    /// No message below this offset is both retained and selected.
+    Gap(u64),
+    /// All messages below this offset are selected.
+    All(u64),
+    /// The leader must scan the payloads up to this offset.
+    NeedsPayloadScan(u64),
+}
+
+impl Topic {
+    /// The lowest backfill cursor. All blocks from this offset on must be retained.
+    pub(crate) fn lowest_backfill_cursor(&self) -> Option<u64> {
+        self.backfills.values().map(|c| c.cursor).min()
+    }
+
+    /// Whether a subscription selects by headers, so that its backfill never ends. Headers are irrelevant if another of
+    /// its selectors matches every message.
+    fn selects_by_headers(&self, subscription: SubscriptionId) -> bool {
+        self.bindings.get(&subscription).is_some_and(|selectors| {
+            selectors.keys().any(|s| s.headers.is_some()) && !selectors.keys().any(Selector::matches_all)
+        })
+    }
+
+    /// Finds a subscription that selects by headers but has no cursor. It would never receive a message.
+    pub(crate) fn missing_cursor(&self) -> Option<SubscriptionId> {
+        let mut subscriptions = self.bindings.keys().filter(|_| !self.is_deleting());
+        subscriptions.find(|id| self.selects_by_headers(**id) && !self.backfills.contains_key(id)).copied()
+    }
+
+    /// `needs_options`: the subscription depends on message options, such as key or priority.
+    fn next_backfill_step(&self, subscription: SubscriptionId, needs_options: bool) -> Option<BackfillStep> {
+        let cursor = self.backfills.get(&subscription)?.cursor;
+        let bindings = self.bindings.get(&subscription)?;
+        let Some((first, block)) = self.blocks_in(cursor, self.next_offset).next() else {
+            let waits = cursor == self.next_offset && self.selects_by_headers(subscription);
+            return (!waits).then_some(BackfillStep::End);
+        };
+        // Stop where the next selector starts: it does not apply to earlier messages.
+        let next_start = bindings.values().map(|b| b.from).filter(|from| *from > cursor).min();
+        let end = next_start.unwrap_or(self.next_offset).min(self.next_offset);
+        let mut active =
+            bindings.iter().filter(|(_, b)| b.from <= cursor).map(|(selector, _)| selector).peekable();
+        Some(if first > cursor {
+            BackfillStep::Gap(first.min(end))
+        } else if active.peek().is_none() {
+            BackfillStep::Gap(end)
+        } else if !active.any(Selector::matches_all) || (needs_options && !block.is_dead_letter()) {
+            BackfillStep::NeedsPayloadScan(end)
+        } else if block.has_timed_messages {
+            BackfillStep::NeedsPayloadScan(end.min(first + u64::from(block.count)))
+        } else {
+            BackfillStep::All(self.next_offset)
+        })
+    }
+}
+
+impl Shard {
+    fn next_backfill_step(&self, (topic, subscription): (TopicId, SubscriptionId)) -> Option<BackfillStep> {
+        let needs_options = self.subscriptions.get(&subscription)?.config.routes_by_options();
+        self.topics.get(&topic)?.next_backfill_step(subscription, needs_options)
+    }
+
+    /// Returns up to `max` scans for the leader. Starts behind `after` and wraps around, so that no backfill starves.
+    #[must_use]
+    pub fn scans(&self, after: Option<(TopicId, SubscriptionId)>, max: usize) -> Vec<Scan> {
+        let later = self.pending_scans.range((after.map_or(Unbounded, Excluded), Unbounded));
+        let before = after.into_iter().flat_map(|after| self.pending_scans.range(..=after));
+        let pairs = later.chain(before).take(max);
+        pairs.filter_map(|(topic, subscription)| self.scan_for(*topic, *subscription)).collect()
+    }
+
+    /// The first of [`Self::scans`], or `None` if no scan is pending.
+    #[must_use]
+    pub fn scan(&self) -> Option<Scan> {
+        self.scans(None, 1).pop()
+    }
+
+    /// Whether any scan is pending.
+    #[must_use]
+    pub fn has_scan(&self) -> bool {
+        !self.pending_scans.is_empty()
+    }
+
+    pub(crate) fn scan_for(&self, topic: TopicId, subscription: SubscriptionId) -> Option<Scan> {
+        let state = self.topics.get(&topic)?;
+        let Backfill { cursor: from, version } = *state.backfills.get(&subscription)?;
+        let Some(BackfillStep::NeedsPayloadScan(to)) = self.next_backfill_step((topic, subscription)) else {
+            return None;
+        };
+        let bindings = state.bindings.get(&subscription)?.iter();
+        let active = bindings.filter(|(_, b)| b.from <= from);
+        let selectors = active.map(|(selector, _)| selector.clone()).collect();
+        Some(Scan { topic, subscription, version, from, to, selectors })
+    }
+
+    /// Starts a backfill for selectors that were bound from offset `from`. If one is already running, invalidates its
+    /// scans in flight.
+    pub(crate) fn start_backfill(
+        &mut self,
+        (topic, subscription): (TopicId, SubscriptionId),
+        from: u64,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let version = self.last_binding;
+        let waits = state.selects_by_headers(subscription);
+        match state.backfills.get_mut(&subscription) {
+            Some(backfill) => backfill.version = version,
+            None if from >= state.next_offset && !waits => return,
+            None => {
+                let cursor = from.min(state.next_offset);
+                state.backfills.insert(subscription, Backfill { cursor, version });
+                if let Some(subscription) = self.subscriptions.get_mut(&subscription) {
+                    subscription.last_rewind_position = subscription.next_position;
+                    ctx.touch(RowKey::Subscription(subscription.id));
+                }
+            }
+        }
+        ctx.touch(RowKey::Backfill(topic, subscription));
+        // The cursor now holds blocks that retention would have removed.
+        ctx.changed_topics.insert(topic);
+        self.resume_backfill((topic, subscription), ctx);
+    }
+
+    /// Restarts the backfill after a seek to `from`. All bindings select from that offset on, including those that
+    /// started later.
+    pub(crate) fn restart_backfill(
+        &mut self,
+        (topic, subscription): (TopicId, SubscriptionId),
+        from: u64,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let bindings = state.bindings.get_mut(&subscription).into_iter().flat_map(BTreeMap::values_mut);
+        for binding in bindings.filter(|binding| binding.from != from) {
+            ctx.spend();
+            binding.from = from;
+            ctx.touch(RowKey::Binding(topic, subscription, binding.number));
+        }
+        self.last_binding += 1;
+        self.end_backfill((topic, subscription), ctx);
+        self.start_backfill((topic, subscription), from, ctx);
+    }
+
+    /// Updates the backfill after one selector was unbound while others remain.
+    pub(crate) fn update_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+        let needs_backfill =
+            |topic: &Topic| topic.backfills.contains_key(&pair.1) || topic.selects_by_headers(pair.1);
+        if self.topics.get(&pair.0).is_some_and(needs_backfill) {
+            self.last_binding += 1;
+            self.start_backfill(pair, u64::MAX, ctx);
+        }
+    }
+
+    /// Advances the backfill as far as the entry's budget and the filters allow. Ticks or the leader's scans do the
+    /// rest.
+    pub(crate) fn resume_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+        self.run_task(TimerTask::Backfill(pair.0, pair.1), ctx);
+        self.schedule(TimerTask::Backfill(pair.0, pair.1));
+    }
+
+    /// Advances the cursor until the budget is exhausted, the leader has to scan, or the end is reached.
+    pub(crate) fn advance_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+        while let Some(step) = self.next_backfill_step(pair) {
+            match step {
+                BackfillStep::NeedsPayloadScan(_) => return,
+                BackfillStep::End => return self.end_or_park_backfill(pair, ctx),
+                _ if ctx.budget() == 0 => return,
+                BackfillStep::Gap(end) => {
+                    ctx.spend();
+                    self.move_backfill_cursor(pair, end, ctx);
+                }
+                BackfillStep::All(end) => {
+                    let from =
+                        self.topics.get(&pair.0).and_then(|t| t.backfills.get(&pair.1)).map(|c| c.cursor);
+                    let reached = self.route_retained(pair, (from.unwrap_or(end), end), None, ctx);
+                    self.move_backfill_cursor(pair, reached, ctx);
+                }
+            }
+        }
+    }
+
+    /// Returns whether the state machine has work for this backfill, and whether the leader has.
+    pub(crate) fn pending_backfill_work(&self, pair: (TopicId, SubscriptionId)) -> (bool, bool) {
+        match self.next_backfill_step(pair) {
+            None => (false, false),
+            Some(BackfillStep::NeedsPayloadScan(_)) => (false, true),
+            Some(BackfillStep::End | BackfillStep::Gap(_) | BackfillStep::All(_)) => (true, false),
+        }
+    }
+
+    pub(crate) fn move_backfill_cursor(
+        &mut self,
+        (topic, subscription): (TopicId, SubscriptionId),
+        to: u64,
+        ctx: &mut Context<'_>,
+    ) {
+        let backfill = self.topics.get_mut(&topic).and_then(|t| t.backfills.get_mut(&subscription));
+        if let Some(backfill) = backfill {
+            backfill.cursor = to;
+            ctx.touch(RowKey::Backfill(topic, subscription));
+            // Blocks below the cursor can now be pruned.
+            ctx.changed_topics.insert(topic);
+        }
+    }
+
+    /// Reschedules the backfills that were waiting for the messages just stored from `offset` on.
+    pub(crate) fn wake_backfills(&mut self, topic: TopicId, offset: u64) {
+        let Some(state) = self.topics.get(&topic) else { return };
+        let waited = state.backfills.iter().filter(|(_, at)| at.cursor >= offset);
+        let waited: Vec<TimerTask> = waited.map(|(id, _)| TimerTask::Backfill(topic, *id)).collect();
+        waited.into_iter().for_each(|due| self.schedule(due));
+    }
+
+    /// Ends the backfill, or parks the cursor at the end of the topic if the subscription selects by headers.
+    fn end_or_park_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+        match self.topics.get(&pair.0).filter(|topic| topic.selects_by_headers(pair.1)) {
+            Some(topic) => self.move_backfill_cursor(pair, topic.next_offset, ctx),
+            None => self.end_backfill(pair, ctx),
+        }
+    }
+
+    /// Ends a completed or cancelled backfill. From now on publishes route directly by the bindings.
+    pub(crate) fn end_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+        let Some(topic) = self.topics.get_mut(&pair.0) else { return };
+        if topic.backfills.remove(&pair.1).is_some() {
+            ctx.touch(RowKey::Backfill(pair.0, pair.1));
+            ctx.changed_topics.insert(pair.0);
+            self.schedule(TimerTask::Backfill(pair.0, pair.1));
+        }
+    }
+
+    /// Routes the retained messages in `from..end`, one block at a time within the budget, and returns the offset
+    /// reached. If `options` is `None`, stops at the first block whose message options matter.
+    pub(crate) fn route_retained(
+        &mut self,
+        (topic, subscription): (TopicId, SubscriptionId),
+        (from, end): (u64, u64),
+        options: Option<&MessageOptions>,
+        ctx: &mut Context<'_>,
+    ) -> u64 {
+        let mut at = from;
+        while at < end {
+            let (Some(topic), Some(state)) =
+                (self.topics.get_mut(&topic), self.subscriptions.get_mut(&subscription))
+            else {
+                return end;
+            };
+            let Some(Piece { first, block, begin, count, timestamp }) = topic.pieces(at, end).next() else {
+                return end;
+            };
+            let needs_options = state.config.routes_by_options() && !block.is_dead_letter();
+            if ((block.has_timed_messages || needs_options) && options.is_none()) || !ctx.spend() {
+                return begin;
+            }
+            let (upto, ttl) = (begin + count, topic.config.ttl);
+            if block.is_cycle(&state.name) {
+                at = upto;
+                continue;
+            }
+            let tracks_bytes = state.tracks_bytes();
+            if tracks_bytes {
+                let share = block.byte_share(begin - first, upto - begin);
+                state.backlog_bytes = state.backlog_bytes.saturating_add(share);
+            }
+            if state.config.backlog.evicts_oldest() {
+                // These messages may have to be evicted one by one at the end of the entry.
+                ctx.spend_many(u32::try_from(upto - begin).unwrap_or(u32::MAX));
+            }
+            topic.add_unsettled(first, upto - begin, tracks_bytes, ctx);
+            let options = options.copied().unwrap_or_default();
+            let (label, due) = (state.label(options.label(timestamp, ttl)), options.delivery_time(timestamp));
+            let run = ReadyRun { topic: topic.id, offset: begin, count: upto - begin, attempts: 0, label };
+            let (routed, id) = ((topic.id, begin, upto), state.id);
+            state.enqueue(run, due, ctx);
+            self.remove_rerouted_dead_letters(id, routed, ctx);
+            at = upto;
+        }
+        end
+    }
+}

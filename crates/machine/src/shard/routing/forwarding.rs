@@ -1,0 +1,279 @@
+//! Forwarding between topics. A topic forwards messages that match its bindings to other topics, and sends messages
+//! that match no binding to its *alternate topic*.
+//!
+//! Forwarding happens in the same log entry that stores the messages. [`Routing`] says which topic receives which
+//! messages.
+
+use super::range_set::{MessageRange, difference, intersection, starting_within, union};
+use crate::commands::{discarded_ranges, keyed_ranges};
+use crate::config::TopicConfig;
+use crate::op::applied::{Appended, Discarded};
+use crate::op::publishes::{PublishView, RunView, Runs};
+use crate::op_error::{Entity, Limit, OpError};
+use crate::rows::RowKey;
+use crate::shard::Block;
+use crate::shard::topic::Piece;
+use crate::shard::{Context, NumberedRuns, Route, Routing, Shard, Topic, TopicRouting};
+use quorate_types::simulation;
+use quorate_types::{Limits, SubscriptionId, TopicId, TopicName};
+use std::collections::BTreeSet;
+
+impl Topic {
+    /// Whether the topic can forward messages to other topics.
+    pub(crate) fn forwards(&self) -> bool {
+        !self.topic_bindings.is_empty() || self.config.alternate_topic.is_some()
+    }
+}
+
+impl Shard {
+    /// Appends a block to a topic and to the topics that it forwards to, and routes its messages in each. Cannot fail.
+    /// `runs` describes the block's messages, and `routing` must have been computed for them.
+    pub(crate) fn append_and_forward(
+        &mut self,
+        runs: Runs<'_>,
+        block: Block,
+        routing: &Routing,
+        ctx: &mut Context<'_>,
+    ) -> Appended {
+        let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
+        let Some(state) = self.topics.get(&first.topic) else { return Appended::default() };
+        if others.is_empty() {
+            return self.append_and_route(first.topic, runs, block, (&first.routes, &first.forwarded), ctx);
+        }
+        let (name, begin) = (state.name.clone(), state.next_offset);
+        let appended =
+            self.append_and_route(first.topic, runs, block.clone(), (&first.routes, &first.forwarded), ctx);
+        let whole = (0, u64::from(appended.count));
+        let mut stored = not_discarded(whole, &appended.discarded);
+        let runs = NumberedRuns::new(runs);
+        for reached in others {
+            self.append_forwarded(reached, (&name, begin), &runs, &block, &mut stored, ctx);
+        }
+        // A message counts as discarded only if no topic stored it.
+        let discarded = discarded_ranges(&difference(&[whole], &union(stored)));
+        Appended { discarded, ..appended }
+    }
+
+    /// Stores forwarded messages in a downstream topic: for each range, a block that refers to the original payloads.
+    /// `from` and `first` are the topic and first offset of the original block. Adds the messages that were not
+    /// discarded to `retained`.
+    fn append_forwarded(
+        &mut self,
+        TopicRouting { topic, received, routes, forwarded, .. }: &TopicRouting,
+        (from, first): (&TopicName, u64),
+        runs: &NumberedRuns<'_>,
+        block: &Block,
+        retained: &mut Vec<MessageRange>,
+        ctx: &mut Context<'_>,
+    ) {
+        let mut routes: Vec<Route> = routes.clone();
+        routes.sort_unstable_by_key(|(_, (start, _))| *start);
+        for &(start, count) in received {
+            let piece = Piece { first, block, begin: first + start, count, timestamp: block.timestamp };
+            let Some(reference) = piece.reference(from, None, ctx.now) else { continue };
+            let part: Vec<RunView<'_>> = runs.in_range((start, count)).map(|(_, run)| run).collect();
+            let routes = starting_within(&routes, |(_, (at, _))| *at, (start, count)).iter();
+            let mut routes: Vec<Route> = routes.map(|(id, (at, n))| (*id, (at - start, *n))).collect();
+            routes.sort_unstable();
+            let onward = starting_within(forwarded, |(at, _)| *at, (start, count)).iter();
+            let onward: Vec<MessageRange> = onward.map(|(at, n)| (at - start, *n)).collect();
+            let appended =
+                self.append_and_route(*topic, Runs::Listed(&part), reference, (&routes, &onward), ctx);
+            retained.extend(not_discarded((start, count), &appended.discarded));
+            ctx.spend_many(1);
+        }
+        simulation::reached("message forwarded to another topic");
+    }
+
+    /// The messages of a publish that at least one topic is certain to retain: for retention, as the newest of their
+    /// key, or for a subscription. Bindings with headers do not count, because headers are compared later.
+    /// `dead_letters` is the block if the messages are dead letters.
+    pub(crate) fn certainly_retained(
+        &self,
+        routing: &Routing,
+        runs: Runs<'_>,
+        dead_letters: Option<&Block>,
+    ) -> Vec<MessageRange> {
+        let mut retained = Vec::new();
+        for reached in &routing.topics {
+            let (Some(topic), here) = (self.topics.get(&reached.topic), &reached.received) else { continue };
+            if topic.has_retention() {
+                retained.extend_from_slice(here);
+                continue;
+            }
+            let routes = reached.certain_routes().iter().filter(|(id, _)| !self.is_cycle(dead_letters, *id));
+            retained.extend(routes.map(|(_, range)| *range));
+            if topic.is_compacted() {
+                retained.extend(intersection(here, &union(keyed_ranges(runs))));
+            }
+        }
+        union(retained)
+    }
+
+    /// Whether routing these dead letters to the subscription would form a dead-letter cycle.
+    pub(crate) fn is_cycle(&self, dead_letters: Option<&Block>, id: SubscriptionId) -> bool {
+        let subscription = dead_letters.and_then(|_| self.subscriptions.get(&id));
+        dead_letters
+            .zip(subscription)
+            .is_some_and(|(dead_letters, subscription)| dead_letters.is_cycle(&subscription.name))
+    }
+
+    /// Refuses a publish if one of its messages would be discarded. `routing` is `None` if the topic does not exist
+    /// yet.
+    pub(crate) fn check_stored(
+        &self,
+        publish: &PublishView<'_>,
+        routing: Option<&Routing>,
+    ) -> Result<(), OpError> {
+        let retained =
+            routing.map(|routing| self.certainly_retained(routing, publish.runs, None)).unwrap_or_default();
+        let whole = (0, publish.count());
+        let Some((number, _)) = difference(&[whole], &retained).first().copied() else { return Ok(()) };
+        let (topic, subject) = (publish.topic, subject_of(publish, number));
+        Err(OpError::WouldDiscard { topic: topic.to_owned(), index: number, subject: subject.to_owned() })
+    }
+
+    /// Refuses a mandatory publish if one of its messages matches no subscription. `routing` is `None` if the topic
+    /// does not exist yet.
+    pub(crate) fn check_routable(
+        publish: &PublishView<'_>,
+        routing: Option<&Routing>,
+    ) -> Result<(), OpError> {
+        let whole = (0, publish.count());
+        let routed = routing.map(Routing::routed).unwrap_or_default();
+        let Some((number, _)) = difference(&[whole], &routed).first().copied() else { return Ok(()) };
+        simulation::reached("mandatory publish refused");
+        let (topic, subject) = (publish.topic, subject_of(publish, number));
+        Err(OpError::Unroutable { topic: topic.to_owned(), index: number, subject: subject.to_owned() })
+    }
+
+    /// The alternate topic, if one is configured. It cannot be deleted while it is in use.
+    pub(crate) fn alternate_topic_id(&self, config: &TopicConfig) -> Option<TopicId> {
+        config.alternate_topic.as_ref().and_then(|name| self.topic_names.get(name.as_str()))
+    }
+
+    /// The topics to which a topic forwards directly.
+    pub(crate) fn next_topics<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = TopicId> + 'a {
+        topic.topic_bindings.keys().copied().chain(self.alternate_topic_id(&topic.config))
+    }
+
+    /// A topic and all topics reachable from it, in topological order.
+    pub(crate) fn downstream_topics(&self, topic: TopicId) -> Vec<TopicId> {
+        let (mut seen, mut order) = (BTreeSet::new(), Vec::new());
+        self.visit_downstream(topic, &mut seen, &mut order);
+        order.reverse();
+        order
+    }
+
+    /// Depth-first search that appends a topic after all its downstream topics. [`Self::check_forwarding`] bounds the
+    /// depth.
+    fn visit_downstream(&self, topic: TopicId, seen: &mut BTreeSet<TopicId>, order: &mut Vec<TopicId>) {
+        if !seen.insert(topic) {
+            return;
+        }
+        let next = self.topics.get(&topic).into_iter().flat_map(|topic| self.next_topics(topic));
+        // The caller reverses the order, so that independent topics end up in order of creation.
+        let next: BTreeSet<TopicId> = next.collect();
+        next.into_iter().rev().for_each(|next| self.visit_downstream(next, seen, order));
+        order.push(topic);
+    }
+
+    /// Checks that one topic may forward to another: this must not create a loop (`BINDING_LOOP`) or let a message
+    /// reach too many topics (`LIMIT_REACHED`). `from` is `None` if the topic does not exist yet.
+    pub(crate) fn check_forwarding(
+        &self,
+        from: Option<TopicId>,
+        to: TopicId,
+        limits: &Limits,
+    ) -> Result<(), OpError> {
+        let downstream: BTreeSet<TopicId> = self.downstream_topics(to).into_iter().collect();
+        if from.is_some_and(|from| downstream.contains(&from)) {
+            let name = |id| self.topic_name(id).map(ToString::to_string).unwrap_or_default();
+            let (from, to) = (from.map(name).unwrap_or_default(), name(to));
+            return Err(OpError::BindingLoop { from, to });
+        }
+        let max = limits.topics_reached_max as usize;
+        let too_many = |topic: &&Topic| {
+            let reached: BTreeSet<TopicId> = self.downstream_topics(topic.id).into_iter().collect();
+            let before = from.is_some_and(|from| reached.contains(&from));
+            // The set includes the topic itself.
+            before && reached.union(&downstream).count() > max + 1
+        };
+        let mut forwarding = self.topics.values().filter(|topic| topic.forwards() || Some(topic.id) == from);
+        match forwarding.find(too_many) {
+            None if downstream.len() <= max => Ok(()),
+            None => Err(Limit::TopicsReachedFromNew { max }.into()),
+            Some(topic) => Err(Limit::TopicsReached { topic: topic.name.clone(), max }.into()),
+        }
+    }
+
+    /// Checks the alternate topic in the configuration of an existing or new topic.
+    pub(crate) fn check_alternate(
+        &self,
+        name: &TopicName,
+        config: &TopicConfig,
+        limits: &Limits,
+    ) -> Result<(), OpError> {
+        let Some(alternate) = &config.alternate_topic else { return Ok(()) };
+        if alternate == name {
+            return Err(OpError::BindingLoop { from: name.to_string(), to: name.to_string() });
+        }
+        let to = self.target_topic(alternate, Entity::Topic(name.clone()))?;
+        self.check_target_on_same_shards((name, config), to)?;
+        let from = self.topic_names.get(name.as_str());
+        self.check_forwarding(from, to, limits)
+    }
+
+    /// Finds a topic that uses `name` as its alternate topic.
+    pub(crate) fn topic_using_alternate(&self, name: &TopicName) -> Option<&TopicName> {
+        let mut topics = self.topics.values().filter(|topic| !topic.is_deleting());
+        topics.find(|topic| topic.config.alternate_topic.as_ref() == Some(name)).map(|topic| &topic.name)
+    }
+
+    /// Finds a topic whose alternate topic does not exist, which violates an invariant.
+    pub(crate) fn missing_alternate(&self) -> Option<TopicId> {
+        let mut topics = self.topics.values().filter(|topic| !topic.is_deleting());
+        let misses = |topic: &&Topic| {
+            topic.config.alternate_topic.is_some() && self.alternate_topic_id(&topic.config).is_none()
+        };
+        topics.find(misses).map(|topic| topic.id)
+    }
+
+    /// Finds a topic that forwards in a loop or to a deleted topic, which violates an invariant.
+    pub(crate) fn find_invalid_forwarding(&self) -> Option<TopicId> {
+        let mut topics = self.topics.values().filter(|topic| topic.forwards());
+        let is_invalid = |topic: &&Topic| {
+            let exists = |id: TopicId| self.topics.get(&id).is_some_and(|topic| !topic.is_deleting());
+            let mut next = self.next_topics(topic);
+            let lost = topic.topic_bindings.keys().any(|id| !exists(*id));
+            !topic.is_deleting()
+                && (lost || next.any(|next| self.downstream_topics(next).contains(&topic.id)))
+        };
+        topics.find(is_invalid).map(|topic| topic.id)
+    }
+
+    /// Removes all topic-to-topic bindings from and to a deleted topic.
+    pub(crate) fn unbind_topics(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+        let targets: Vec<TopicId> =
+            self.topics.get(&id).into_iter().flat_map(|t| t.topic_bindings.keys().copied()).collect();
+        for (from, to) in targets.into_iter().map(|to| (id, to)) {
+            let removed =
+                self.topics.get_mut(&from).map(|topic| topic.unbind_topic_all(to)).unwrap_or_default();
+            removed.values().for_each(|number| ctx.touch(RowKey::TopicBinding(from, to, *number)));
+        }
+        for topic in self.topics.values_mut().filter(|topic| topic.topic_bindings.contains_key(&id)) {
+            let removed = topic.unbind_topic_all(id);
+            removed.values().for_each(|number| ctx.touch(RowKey::TopicBinding(topic.id, id, *number)));
+        }
+    }
+}
+
+/// The messages of a range that were not discarded.
+fn not_discarded((start, count): MessageRange, discarded: &[Discarded]) -> Vec<MessageRange> {
+    let discarded = discarded.iter().map(|d| (start + u64::from(d.first), u64::from(d.count)));
+    difference(&[(start, count)], &discarded.collect::<Vec<MessageRange>>())
+}
+
+fn subject_of<'a>(publish: &PublishView<'a>, number: u64) -> &'a str {
+    NumberedRuns::new(publish.runs).in_range((number, 1)).next().map_or("", |(_, run)| run.subject)
+}

@@ -1,0 +1,291 @@
+//! Routing: computes which topics and subscriptions receive the messages of a publish. The result is computed once,
+//! before any state changes, and is used both to check and to store the publish.
+//!
+//! Downstream topics are visited in topological order. So a topic receives a message once even if several paths lead to
+//! it, and its unmatched messages are known when it is visited.
+//!
+//! The cost of routing is counted in *steps*, which are limited so that one publish cannot stall the state machine.
+
+pub(super) mod admission;
+pub(super) mod backfill;
+mod forwarding;
+pub(super) mod range_set;
+pub(super) mod subject_index;
+
+use super::{Shard, Topic};
+use crate::op::publishes::{RunView, Runs};
+use quorate_types::{SubscriptionId, TopicId, simulation};
+use range_set::{MessageRange, difference, union, union_by_owner};
+use std::collections::BTreeMap;
+use subject_index::{SearchBuffers, Target};
+
+/// Cost in steps of adding messages to a subscription or storing them in a topic. Matching a filter is one step.
+/// Measured: about 500 ns against 50 ns.
+pub(crate) const STEPS_PER_ROUTE: u64 = 10;
+
+/// Cost in steps of ending or extending a lease in a settlement.
+pub(crate) const STEPS_PER_LEASE: u64 = 10;
+
+/// Consecutive messages of a publish that go to one subscription.
+pub(crate) type Route = (SubscriptionId, MessageRange);
+
+/// The routing of a publish in one topic that it reaches.
+#[derive(Clone, Debug)]
+pub(crate) struct TopicRouting {
+    pub(crate) topic: TopicId,
+    /// The messages that the topic receives.
+    pub(crate) received: Vec<MessageRange>,
+    /// The messages for each subscription, ordered by subscription. Includes subscriptions that are being backfilled.
+    pub(crate) routes: Vec<Route>,
+    /// The routes by bindings without headers. `None` if these are all of `routes`.
+    certain: Option<Vec<Route>>,
+    /// The messages that the topic forwards to other topics.
+    pub(crate) forwarded: Vec<MessageRange>,
+}
+
+/// All topics that a publish reaches, in topological order, starting with its own.
+#[derive(Clone, Debug)]
+pub(crate) struct Routing {
+    pub(crate) topics: Vec<TopicRouting>,
+    /// Cost of computing the routing and storing the messages.
+    pub(crate) steps: u64,
+}
+
+/// The publish would exceed its step limit.
+#[derive(Clone, Copy, Debug)]
+struct TooManySteps;
+
+/// Counts steps against a limit.
+struct StepCounter {
+    taken: u64,
+    max: u64,
+}
+
+impl StepCounter {
+    fn take(&mut self, steps: u64) -> Result<(), TooManySteps> {
+        self.taken = self.taken.saturating_add(steps);
+        if self.taken > self.max { Err(TooManySteps) } else { Ok(()) }
+    }
+}
+
+impl TopicRouting {
+    /// `selected` must be sorted by target.
+    fn new(
+        topic: TopicId,
+        received: Vec<MessageRange>,
+        selected: &[(Target, MessageRange)],
+        forwarded: Vec<MessageRange>,
+    ) -> Self {
+        let (mut routes, mut candidates) = (Vec::new(), Vec::new());
+        for &(target, range) in selected {
+            match target {
+                Target::Subscription(id) => routes.push((id, range)),
+                Target::Candidate(id) => candidates.push((id, range)),
+                Target::Topic(_) => {}
+            }
+        }
+        if candidates.is_empty() {
+            return Self { topic, received, routes, certain: None, forwarded };
+        }
+        candidates.extend_from_slice(&routes);
+        Self { topic, received, routes: union_by_owner(candidates), certain: Some(routes), forwarded }
+    }
+
+    /// The routes that do not depend on the headers of a message.
+    pub(crate) fn certain_routes(&self) -> &[Route] {
+        self.certain.as_ref().unwrap_or(&self.routes)
+    }
+}
+
+impl Routing {
+    /// The routing of `count` messages to a topic without bindings.
+    pub(crate) fn without_bindings(topic: TopicId, count: u64) -> Self {
+        let reached = TopicRouting::new(topic, vec![(0, count)], &[], Vec::new());
+        Self { topics: vec![reached], steps: STEPS_PER_ROUTE }
+    }
+
+    /// All messages that go to a subscription.
+    pub(crate) fn routed(&self) -> Vec<MessageRange> {
+        union(self.topics.iter().flat_map(|reached| &reached.routes).map(|(_, range)| *range).collect())
+    }
+}
+
+impl Shard {
+    /// Computes the routing of a publish to the topic `first`.
+    fn compute_routing(
+        &self,
+        first: TopicId,
+        runs: Runs<'_>,
+        steps_max: u64,
+    ) -> Result<Routing, TooManySteps> {
+        let mut steps = StepCounter { taken: 0, max: steps_max };
+        steps.take(1)?;
+        let whole = vec![(0, runs.counts().map(u64::from).sum())];
+        let mut topics = Vec::with_capacity(1);
+        match self.topics.get(&first) {
+            Some(state) if state.forwards() => {
+                let mut pending = BTreeMap::from([(first, whole)]);
+                for topic in self.downstream_topics(first) {
+                    let Some(state) = self.topics.get(&topic) else { continue };
+                    // `downstream_topics` followed every topic binding, whether or not it matches.
+                    steps.take(1 + state.topic_bindings.len() as u64)?;
+                    let Some(received) = pending.remove(&topic) else { continue };
+                    let twice = simulation::bug_enabled("a message forwarded by two paths is stored twice");
+                    let received = if twice { received } else { union(received) };
+                    if !received.is_empty() {
+                        topics.push(self.route_in_topic(state, received, runs, &mut pending, &mut steps)?);
+                    }
+                }
+            }
+            Some(state) => {
+                let selected = state.select(runs, &whole, &mut steps)?;
+                topics.push(TopicRouting::new(first, whole, &selected, Vec::new()));
+            }
+            None => {}
+        }
+        self.count_storage_steps(&topics, runs, &mut steps)?;
+        Ok(Routing { topics, steps: steps.taken })
+    }
+
+    /// Routes messages within `steps_left`, and subtracts the steps taken. If they do not suffice, returns `None` and
+    /// sets `steps_left` to 0.
+    pub(crate) fn route_within(
+        &self,
+        first: TopicId,
+        runs: Runs<'_>,
+        steps_left: &mut u64,
+    ) -> Option<Routing> {
+        let routing = self.compute_routing(first, runs, *steps_left).ok();
+        *steps_left = routing.as_ref().map_or(0, |routing| *steps_left - routing.steps);
+        routing
+    }
+
+    /// Estimates the steps of a publish with `runs` runs if every binding matches. Does not compare subjects.
+    pub(crate) fn routing_steps_bound(&self, first: TopicId, runs: u64) -> u64 {
+        let of_topic = |id: TopicId| {
+            self.topics.get(&id).map_or(0, |topic| {
+                let targets = (1 + topic.bindings.len() + topic.topic_bindings.len()) as u64;
+                targets * (1 + STEPS_PER_ROUTE) + topic.index.subject_filters()
+            })
+        };
+        let steps = match self.topics.get(&first).is_some_and(Topic::forwards) {
+            true => self.downstream_topics(first).into_iter().map(of_topic).sum(),
+            false => of_topic(first),
+        };
+        steps.saturating_mul(runs.max(1))
+    }
+
+    /// Routes the messages that one topic receives. Adds the messages that it forwards to `pending`.
+    fn route_in_topic(
+        &self,
+        state: &Topic,
+        received: Vec<MessageRange>,
+        runs: Runs<'_>,
+        pending: &mut BTreeMap<TopicId, Vec<MessageRange>>,
+        steps: &mut StepCounter,
+    ) -> Result<TopicRouting, TooManySteps> {
+        let selected = state.select(runs, &received, steps)?;
+        let mut forwarded = Vec::new();
+        for &(target, range) in &selected {
+            if let Target::Topic(to) = target {
+                forwarded.push(range);
+                pending.entry(to).or_default().push(range);
+            }
+        }
+        if let Some(alternate) = self.alternate_topic_id(&state.config) {
+            let matched = union(selected.iter().map(|(_, range)| *range).collect());
+            let rest = difference(&received, &matched);
+            forwarded.extend_from_slice(&rest);
+            pending.entry(alternate).or_default().extend(rest);
+        }
+        Ok(TopicRouting::new(state.id, received, &selected, union(forwarded)))
+    }
+
+    /// Counts the steps for storing the messages. A route costs once per run if the messages have options that matter
+    /// to the subscription.
+    fn count_storage_steps(
+        &self,
+        topics: &[TopicRouting],
+        runs: Runs<'_>,
+        steps: &mut StepCounter,
+    ) -> Result<(), TooManySteps> {
+        let needs_options = |id| self.subscriptions.get(id).is_some_and(|s| s.config.routes_by_options());
+        let is_plain = runs.into_iter().all(|run| run.options.is_default());
+        let timed = !is_plain && runs.into_iter().any(|run| run.options.has_timing());
+        let mut ends: Option<Vec<u64>> = None;
+        for TopicRouting { received, routes, .. } in topics {
+            let mut pieces = received.len() as u64;
+            for (id, (start, count)) in routes {
+                pieces += if !is_plain && (timed || needs_options(id)) {
+                    let ends = ends.get_or_insert_with(|| run_ends(runs));
+                    let before = |at: u64| ends.partition_point(|end| *end <= at);
+                    (before(start + count - 1) - before(*start) + 1) as u64
+                } else {
+                    1
+                };
+            }
+            steps.take(pieces * STEPS_PER_ROUTE)?;
+        }
+        Ok(())
+    }
+}
+
+impl Topic {
+    /// Matches the `received` messages against the filters. The result is sorted by target, with adjacent ranges
+    /// joined.
+    fn select(
+        &self,
+        runs: Runs<'_>,
+        received: &[MessageRange],
+        steps: &mut StepCounter,
+    ) -> Result<Vec<(Target, MessageRange)>, TooManySteps> {
+        let all = self.index.match_all_targets();
+        // Each publish also wakes the topic's backfills.
+        steps.take(self.backfills.len() as u64 + all.len() as u64 * received.len() as u64)?;
+        let mut selected: Vec<(Target, MessageRange)> =
+            all.flat_map(|target| received.iter().map(move |range| (target, *range))).collect();
+        if self.index.subject_filters() == 0 {
+            return Ok(selected);
+        }
+        let (mut found, mut buffers) = (Vec::new(), SearchBuffers::default());
+        let mut rest = received;
+        for (subject, range) in by_subject(runs) {
+            // A topic receives either all consecutive messages with one subject, or none of them.
+            while let [(start, count), ..] = rest
+                && start + count <= range.0
+            {
+                rest = &rest[1..];
+            }
+            if rest.first().is_none_or(|(start, _)| *start > range.0) {
+                continue;
+            }
+            found.clear();
+            steps.take(self.index.search(subject, steps.max - steps.taken, &mut buffers, &mut found))?;
+            selected.extend(found.iter().map(|target| (*target, range)));
+        }
+        Ok(union_by_owner(selected))
+    }
+}
+
+/// The number of the first message after each run.
+fn run_ends(runs: Runs<'_>) -> Vec<u64> {
+    let ends = runs.counts().scan(0, |end, count| {
+        *end += u64::from(count);
+        Some(*end)
+    });
+    ends.collect()
+}
+
+/// Groups consecutive messages that have the same subject.
+fn by_subject(runs: Runs<'_>) -> impl Iterator<Item = (&str, MessageRange)> {
+    let (mut runs, mut at) = (runs.peekable(), 0);
+    std::iter::from_fn(move || {
+        let RunView { subject, count, .. } = runs.next()?;
+        let (start, mut count) = (at, u64::from(count));
+        while let Some(next) = runs.next_if(|next| next.subject == subject) {
+            count += u64::from(next.count);
+        }
+        at += count;
+        Some((subject, (start, count)))
+    })
+}

@@ -1,0 +1,163 @@
+//! Set operations on ranges of the messages of a publish. Messages are numbered from 0 within their publish.
+
+use crate::op::publishes::{RunView, Runs};
+
+/// Consecutive messages of a publish: the number of the first, and their count.
+pub(crate) type MessageRange = (u64, u64);
+
+/// Sorts ranges by owner, and joins adjacent or overlapping ranges of the same owner.
+pub(crate) fn union_by_owner<T: Copy + Ord>(mut all: Vec<(T, MessageRange)>) -> Vec<(T, MessageRange)> {
+    all.sort_unstable();
+    all.dedup_by(|(owner, next), (previous_owner, range)| owner == previous_owner && try_join(range, *next));
+    all
+}
+
+/// Sorts ranges and joins those that are adjacent or overlap.
+pub(crate) fn union(mut all: Vec<MessageRange>) -> Vec<MessageRange> {
+    all.sort_unstable();
+    all.dedup_by(|next, range| try_join(range, *next));
+    all
+}
+
+/// Extends `range` by a range that starts no earlier. Returns `false` if there is a gap between them.
+fn try_join((begin, length): &mut MessageRange, (start, count): MessageRange) -> bool {
+    let touches = start <= *begin + *length;
+    if touches {
+        *length = (*length).max(start + count - *begin);
+    }
+    touches
+}
+
+/// The messages that are in both sets. Both must be normalized by [`union`].
+pub(crate) fn intersection(one: &[MessageRange], other: &[MessageRange]) -> Vec<MessageRange> {
+    let (mut one, mut other) = (one.iter().copied().peekable(), other.iter().copied().peekable());
+    let mut found = Vec::new();
+    while let (Some((a, n)), Some((b, m))) = (one.peek().copied(), other.peek().copied()) {
+        let (begin, end) = (a.max(b), (a + n).min(b + m));
+        if begin < end {
+            found.push((begin, end - begin));
+        }
+        if a + n <= b + m {
+            one.next();
+        } else {
+            other.next();
+        }
+    }
+    found
+}
+
+/// The messages of the first set that are not in the second. Both must be normalized by [`union`].
+pub(crate) fn difference(one: &[MessageRange], other: &[MessageRange]) -> Vec<MessageRange> {
+    // Intersect with the gaps of the second set, up to the end of the first.
+    let end = one.last().map_or(0, |(start, count)| start + count);
+    let begins = std::iter::once(0).chain(other.iter().map(|(start, count)| start + count));
+    let ends = other.iter().map(|(start, _)| *start).chain([end]);
+    let gaps: Vec<MessageRange> = begins
+        .zip(ends)
+        .filter(|(begin, end)| begin < end)
+        .map(|(begin, end)| (begin, end - begin))
+        .collect();
+    intersection(one, &gaps)
+}
+
+/// The elements that start within the given range. `all` must be sorted by start.
+pub(crate) fn starting_within<T>(
+    all: &[T],
+    start_of: impl Fn(&T) -> u64,
+    (start, count): MessageRange,
+) -> &[T] {
+    let before = |end: u64| all.partition_point(|one| start_of(one) < end);
+    &all[before(start)..before(start + count)]
+}
+
+/// The runs of a publish, indexed by message number.
+pub(crate) struct NumberedRuns<'a> {
+    runs: Vec<RunView<'a>>,
+    /// Number of the first message of each run.
+    starts: Vec<u64>,
+}
+
+impl<'a> NumberedRuns<'a> {
+    pub(crate) fn new(runs: Runs<'a>) -> Self {
+        let starts = runs.counts().scan(0, |at, count| {
+            let start = *at;
+            *at += u64::from(count);
+            Some(start)
+        });
+        Self { starts: starts.collect(), runs: runs.collect() }
+    }
+
+    /// The runs that overlap a range, clipped to it, each with the number of its first message.
+    pub(crate) fn in_range(&self, (start, count): MessageRange) -> impl Iterator<Item = (u64, RunView<'a>)> {
+        let end = start + count;
+        let first = self.starts.partition_point(|at| *at <= start).saturating_sub(1);
+        let runs = self.starts[first..].iter().zip(&self.runs[first..]);
+        runs.take_while(move |(at, _)| **at < end).filter_map(move |(at, run)| {
+            let (begin, end) = (start.max(*at), end.min(at + u64::from(run.count)));
+            let count = u32::try_from(end.checked_sub(begin)?).ok().filter(|count| *count > 0)?;
+            Some((begin, RunView { count, ..*run }))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::options::MessageOptions;
+    use crate::op::PublishRun;
+    use proptest::prelude::*;
+    use quorate_types::Subject;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn runs_are_clipped_to_the_range() {
+        let run = |(subject, count): &(&str, u32)| PublishRun {
+            subject: Subject::parse(subject).unwrap(),
+            count: *count,
+            options: MessageOptions::default(),
+        };
+        let runs: Vec<PublishRun> = [("a", 2), ("b", 1), ("c", 3)].iter().map(run).collect();
+        let runs = NumberedRuns::new(Runs::Plain(&runs));
+        let part =
+            |range| runs.in_range(range).map(|(at, run)| (at, run.subject, run.count)).collect::<Vec<_>>();
+        assert_eq!(part((0, 6)), [(0, "a", 2), (2, "b", 1), (3, "c", 3)]);
+        assert_eq!(part((1, 3)), [(1, "a", 1), (2, "b", 1), (3, "c", 1)]);
+        assert_eq!(part((4, 1)), [(4, "c", 1)]);
+        assert_eq!(part((2, 1)), [(2, "b", 1)]);
+        assert_eq!(part((6, 1)), []);
+    }
+
+    #[test]
+    fn ranges_are_joined_per_owner() {
+        let all =
+            vec![('b', (0, 1)), ('a', (4, 2)), ('b', (1, 2)), ('a', (0, 3)), ('a', (2, 2)), ('b', (4, 1))];
+        assert_eq!(union_by_owner(all), [('a', (0, 6)), ('b', (0, 3)), ('b', (4, 1))]);
+    }
+
+    #[test]
+    fn finds_elements_that_start_within_a_range() {
+        let all = [0, 2, 2, 5, 9];
+        let inside = |piece| starting_within(&all, |start| *start, piece).to_vec();
+        assert_eq!(inside((0, 3)), [0, 2, 2]);
+        assert_eq!(inside((3, 6)), [5]);
+        assert_eq!(inside((10, 5)), []);
+    }
+
+    fn numbers(ranges: &[MessageRange]) -> BTreeSet<u64> {
+        ranges.iter().flat_map(|(start, count)| *start..start + count).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn range_operations_match_set_operations(
+            one in prop::collection::vec((0u64..30, 1u64..6), 0..8), other in prop::collection::vec((0u64..30, 1u64..6), 0..8),
+        ) {
+            let (a, b) = (numbers(&one), numbers(&other));
+            let (one, other) = (union(one), union(other));
+            prop_assert_eq!(&numbers(&one), &a);
+            prop_assert!(one.windows(2).all(|pair| pair[0].0 + pair[0].1 < pair[1].0));
+            prop_assert_eq!(numbers(&intersection(&one, &other)), &a & &b);
+            prop_assert_eq!(numbers(&difference(&one, &other)), &a - &b);
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! Finds the filters that match a subject without comparing the subject with each filter.
+//!
+//! Filters without wildcards are looked up by their text. All others form a trie of words. A search walks the trie with
+//! the words of the subject and also follows the `*` and `#` branches. Its cost depends on the filters that match a
+//! prefix of the subject, not on the number of bindings.
+
+use quorate_types::{Filter, SubscriptionId, TopicId, words};
+use std::collections::BTreeMap;
+
+/// Where a filter sends messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target {
+    Subscription(SubscriptionId),
+    Topic(TopicId),
+    /// A subscription whose binding also compares headers. Headers are compared later, so the message may turn out not
+    /// to match.
+    Candidate(SubscriptionId),
+}
+
+/// An index of a topic's filters. Rebuilt from the topic's bindings on load.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SubjectIndex {
+    /// Targets of the filter `#`, which matches every subject.
+    all: Targets,
+    /// Targets of filters without wildcards.
+    literal: BTreeMap<Box<str>, Targets>,
+    /// Targets of all other filters.
+    patterns: Node,
+    /// Number of filters in `literal` and `patterns`.
+    subject_filters: u64,
+}
+
+/// Sorted targets, each with the number of its bindings that use this filter.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Targets(Vec<(Target, u32)>);
+
+/// A trie node: the filters that begin with the same words.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Node {
+    /// Targets of the filter that ends at this node.
+    targets: Targets,
+    /// Filters that continue with a literal word, in the order of the words.
+    literal: Vec<(Box<str>, Node)>,
+    /// Filters that continue with `*`.
+    star: Option<Box<Node>>,
+    /// Filters that continue with `#`.
+    hash: Option<Box<Node>>,
+}
+
+/// Buffers that are reused across searches to avoid allocations.
+#[derive(Default)]
+pub(crate) struct SearchBuffers<'a> {
+    reached: Vec<SearchState<'a>>,
+    next: Vec<SearchState<'a>>,
+}
+
+/// A node that a search has reached.
+#[derive(Clone, Copy)]
+struct SearchState<'a> {
+    node: &'a Node,
+    /// The node was reached through `#`, which can consume any number of further words.
+    repeats: bool,
+}
+
+impl SubjectIndex {
+    pub(crate) fn insert(&mut self, filter: &Filter, target: Target) {
+        self.subject_filters += u64::from(!filter.matches_all());
+        if filter.matches_all() {
+            self.all.insert(target);
+        } else if is_literal(filter) {
+            self.literal.entry(filter.as_str().into()).or_default().insert(target);
+        } else {
+            self.patterns.insert(&mut words(filter.as_str()), target);
+        }
+    }
+
+    /// Undoes one [`Self::insert`] with the same arguments.
+    pub(crate) fn remove(&mut self, filter: &Filter, target: Target) {
+        self.subject_filters -= u64::from(!filter.matches_all());
+        if filter.matches_all() {
+            self.all.remove(target);
+        } else if is_literal(filter) {
+            if let Some(targets) = self.literal.get_mut(filter.as_str()) {
+                targets.remove(target);
+                if targets.0.is_empty() {
+                    self.literal.remove(filter.as_str());
+                }
+            }
+        } else {
+            self.patterns.remove(&mut words(filter.as_str()), target);
+        }
+    }
+
+    /// Targets that receive every message, in order.
+    pub(crate) fn match_all_targets(&self) -> impl ExactSizeIterator<Item = Target> {
+        self.all.0.iter().map(|(target, _)| *target)
+    }
+
+    /// Number of filters that depend on the subject.
+    pub(crate) fn subject_filters(&self) -> u64 {
+        self.subject_filters
+    }
+
+    /// Adds the targets of all filters that match the subject to `found`, except those of `#`. A target is added once
+    /// for each matching filter. Returns the number of steps taken, and stops early after about `steps_max`.
+    pub(crate) fn search<'a>(
+        &'a self,
+        subject: &str,
+        steps_max: u64,
+        buffers: &mut SearchBuffers<'a>,
+        found: &mut Vec<Target>,
+    ) -> u64 {
+        let before = found.len();
+        let mut steps = 1;
+        if let Some(targets) = self.literal.get(subject) {
+            targets.add_to(found);
+        }
+        if !self.patterns.is_empty() {
+            steps += self.patterns.search(subject, steps_max, buffers, found);
+        }
+        steps + (found.len() - before) as u64
+    }
+}
+
+impl Targets {
+    fn insert(&mut self, target: Target) {
+        match self.0.binary_search_by_key(&target, |(target, _)| *target) {
+            Ok(at) => self.0[at].1 += 1,
+            Err(at) => {
+                // Most filters have one target, and there may be millions of them.
+                if self.0.is_empty() {
+                    self.0.reserve_exact(1);
+                }
+                self.0.insert(at, (target, 1));
+            }
+        }
+    }
+
+    fn remove(&mut self, target: Target) {
+        if let Ok(at) = self.0.binary_search_by_key(&target, |(target, _)| *target) {
+            self.0[at].1 -= 1;
+            if self.0[at].1 == 0 {
+                self.0.remove(at);
+            }
+        }
+    }
+
+    fn add_to(&self, found: &mut Vec<Target>) {
+        found.extend(self.0.iter().map(|(target, _)| *target));
+    }
+}
+
+impl Node {
+    fn is_empty(&self) -> bool {
+        self.targets.0.is_empty() && self.literal.is_empty() && self.star.is_none() && self.hash.is_none()
+    }
+
+    fn find(&self, word: &str) -> Result<usize, usize> {
+        self.literal.binary_search_by(|(literal, _)| (**literal).cmp(word))
+    }
+
+    fn insert(&mut self, words: &mut dyn Iterator<Item = &str>, target: Target) {
+        let next = match words.next() {
+            None => return self.targets.insert(target),
+            Some("*") => self.star.get_or_insert_default(),
+            Some("#") => self.hash.get_or_insert_default(),
+            Some(word) => {
+                let at = self.find(word).unwrap_or_else(|at| {
+                    if self.literal.is_empty() {
+                        self.literal.reserve_exact(1);
+                    }
+                    self.literal.insert(at, (word.into(), Self::default()));
+                    at
+                });
+                &mut self.literal[at].1
+            }
+        };
+        next.insert(words, target);
+    }
+
+    fn remove(&mut self, words: &mut dyn Iterator<Item = &str>, target: Target) {
+        let branch = match words.next() {
+            None => return self.targets.remove(target),
+            Some("*") => &mut self.star,
+            Some("#") => &mut self.hash,
+            Some(word) => {
+                let Ok(at) = self.find(word) else { return };
+                self.literal[at].1.remove(words, target);
+                if self.literal[at].1.is_empty() {
+                    self.literal.remove(at);
+                }
+                return;
+            }
+        };
+        if let Some(node) = branch {
+            node.remove(words, target);
+            if node.is_empty() {
+                *branch = None;
+            }
+        }
+    }
+
+    /// Implements [`SubjectIndex::search`] for the trie: advances the set of reached nodes by one word at a time.
+    fn search<'a>(
+        &'a self,
+        subject: &str,
+        steps_max: u64,
+        SearchBuffers { reached, next }: &mut SearchBuffers<'a>,
+        found: &mut Vec<Target>,
+    ) -> u64 {
+        let mut steps = 0;
+        reached.clear();
+        next.clear();
+        SearchState { node: self, repeats: false }.add_to(reached);
+        for word in words(subject) {
+            for at in reached.drain(..) {
+                at.advance(word, next);
+            }
+            // A `#` can reach the same node by several paths. Without deduplication a search could take exponential
+            // time.
+            if next.len() > 1 {
+                next.sort_unstable_by_key(SearchState::address);
+                next.dedup_by_key(|at| at.address());
+            }
+            steps += next.len() as u64 + 1;
+            if next.is_empty() || steps > steps_max {
+                return steps;
+            }
+            std::mem::swap(reached, next);
+        }
+        reached.iter().for_each(|at| at.node.targets.add_to(found));
+        steps
+    }
+}
+
+impl<'a> SearchState<'a> {
+    /// Adds this node and the `#` nodes that follow it, because `#` can match zero words.
+    fn add_to(self, reached: &mut Vec<Self>) {
+        let mut at = Some(self);
+        while let Some(this) = at {
+            reached.push(this);
+            at = this.node.hash.as_deref().map(|node| Self { node, repeats: true });
+        }
+    }
+
+    /// Adds the nodes that are reached by consuming one more word.
+    fn advance(self, word: &str, next: &mut Vec<Self>) {
+        if self.repeats {
+            next.push(self);
+        }
+        if let Ok(at) = self.node.find(word) {
+            Self { node: &self.node.literal[at].1, repeats: false }.add_to(next);
+        }
+        if let Some(node) = &self.node.star {
+            Self { node, repeats: false }.add_to(next);
+        }
+    }
+
+    /// Identifies the node for deduplication. Address order cannot affect the result, because all reached nodes are
+    /// visited.
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self.node).addr()
+    }
+}
+
+fn is_literal(filter: &Filter) -> bool {
+    !words(filter.as_str()).any(|word| word == "*" || word == "#")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn text(words: &'static [&'static str], most: usize) -> impl Strategy<Value = String> {
+        prop::collection::vec(prop::sample::select(words), 0..most).prop_map(|words| words.join("."))
+    }
+
+    fn find(index: &SubjectIndex, subject: &str) -> Vec<Target> {
+        let mut found: Vec<Target> = index.match_all_targets().collect();
+        index.search(subject, u64::MAX, &mut SearchBuffers::default(), &mut found);
+        found.sort_unstable();
+        found.dedup();
+        found
+    }
+
+    proptest! {
+        #[test]
+        fn index_agrees_with_comparing_each_filter(
+            changes in prop::collection::vec((text(&["a", "b", "", "*", "#"], 6), 0..6u64, prop::bool::weighted(0.7)), 0..40),
+            subjects in prop::collection::vec(text(&["a", "b", "c", ""], 7), 1..8),
+        ) {
+            let mut bound: Vec<(Filter, Target)> = Vec::new();
+            let mut index = SubjectIndex::default();
+            for (filter, number, is_new) in changes {
+                let filter = Filter::parse(&filter).unwrap();
+                let target = match number % 2 {
+                    0 => Target::Subscription(SubscriptionId::new(number)),
+                    _ => Target::Topic(TopicId::new(number)),
+                };
+                if is_new {
+                    index.insert(&filter, target);
+                    bound.push((filter, target));
+                } else if let Some(at) = bound.iter().position(|one| one.1 == target) {
+                    let (filter, target) = bound.swap_remove(at);
+                    index.remove(&filter, target);
+                }
+            }
+            for subject in &subjects {
+                let matching = bound.iter().filter(|(filter, _)| filter.matches(subject));
+                let mut expected: Vec<Target> = matching.map(|(_, target)| *target).collect();
+                expected.sort_unstable();
+                expected.dedup();
+                prop_assert_eq!(find(&index, subject), expected, "{}", subject);
+            }
+            for (filter, target) in bound {
+                index.remove(&filter, target);
+            }
+            prop_assert_eq!(index, SubjectIndex::default());
+        }
+    }
+
+    #[test]
+    fn search_cost_does_not_depend_on_number_of_bindings() {
+        let mut index = SubjectIndex::default();
+        for number in 0..20_000 {
+            for filter in [format!("*.*.*.*.x{number}"), format!("orders.{number}"), format!("#.{number}.eu")]
+            {
+                index.insert(
+                    &Filter::parse(&filter).unwrap(),
+                    Target::Subscription(SubscriptionId::new(number)),
+                );
+            }
+        }
+        for (subject, matches) in [("a.b.c.d.x7", 1), ("orders.8", 1), ("a.b.9.eu", 1), ("a.b.c.d.e", 0)] {
+            let mut found = Vec::new();
+            let steps = index.search(subject, u64::MAX, &mut SearchBuffers::default(), &mut found);
+            assert_eq!(found.len(), matches, "{subject}");
+            assert!(steps < 30, "{subject}: {steps}");
+        }
+    }
+
+    #[test]
+    fn search_with_many_near_matches_stops_at_the_step_limit() {
+        let mut index = SubjectIndex::default();
+        let target = Target::Subscription(SubscriptionId::new(1));
+        for bits in 0..4_096 {
+            let words = (0..12).map(|bit| if bits >> bit & 1 == 0 { "a" } else { "*" }).collect::<Vec<_>>();
+            let filter = format!("#.{}.end", words.join("."));
+            index.insert(&Filter::parse(&filter).unwrap(), target);
+        }
+        let subject = ["a"; 120].join(".");
+        let mut found = Vec::new();
+        assert!(index.search(&subject, u64::MAX, &mut SearchBuffers::default(), &mut found) > 100_000);
+        let steps = index.search(&subject, 1_000, &mut SearchBuffers::default(), &mut found);
+        assert!(steps > 1_000 && steps < 10_000, "{steps}");
+        assert!(found.is_empty());
+    }
+}

@@ -1,0 +1,169 @@
+//! Backlog limits: evicts the oldest messages from subscriptions that have too many unsettled messages or bytes.
+//!
+//! Eviction runs at the end of each log entry, in order of position, and includes leased messages. So the newest
+//! messages remain, however the operations were batched into entries. One large publish can displace millions of
+//! small blocks from many subscriptions, so eviction has a budget of its own, and ticks continue where it ran out.
+//!
+//! Evicted messages can be dead-lettered, and dead letters can overflow other subscriptions. Two rules keep
+//! subscriptions that dead-letter into each other's topics from stalling an entry. An evicted message is sent to a
+//! dead-letter topic at most once. A subscription that overflows again in the same entry sends messages there only
+//! within a budget. Messages that these rules exclude stay in the subscription as dead letters.
+
+use super::Run;
+use crate::config::SubscriptionConfig;
+use crate::config::backlog::WhenFull;
+use crate::message::finished::Outcome;
+use crate::message::provenance::DeathReason;
+use crate::shard::topic::Block;
+use crate::shard::{Context, LeasePart, RemovedRun, Shard, Subscription, Topic};
+use quorate_types::{SubscriptionId, simulation};
+
+/// Number of subscriptions with each kind of limit. Publishes skip the corresponding work if a count is zero.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BacklogLimitCounts {
+    /// Subscriptions that can cause a publish to be refused.
+    pub(crate) rejecting: u32,
+    /// Subscriptions that count backlog bytes.
+    pub(crate) tracking_bytes: u32,
+}
+
+impl BacklogLimitCounts {
+    pub(crate) fn add(&mut self, config: &SubscriptionConfig) {
+        self.rejecting +=
+            u32::from(config.backlog.rejects_publishes() || config.rejects_at_dead_letter_limit());
+        self.tracking_bytes += u32::from(config.backlog.tracks_bytes());
+    }
+
+    pub(crate) fn remove(&mut self, config: &SubscriptionConfig) {
+        self.rejecting = self.rejecting.saturating_sub(u32::from(
+            config.backlog.rejects_publishes() || config.rejects_at_dead_letter_limit(),
+        ));
+        self.tracking_bytes = self.tracking_bytes.saturating_sub(u32::from(config.backlog.tracks_bytes()));
+    }
+}
+
+impl Subscription {
+    /// Number of unsettled messages.
+    pub(crate) fn backlog(&self) -> u64 {
+        self.counters.ready + self.counters.leased + self.counters.delayed
+    }
+
+    /// Whether the subscription counts backlog bytes.
+    pub(crate) fn tracks_bytes(&self) -> bool {
+        self.config.backlog.tracks_bytes()
+    }
+
+    /// Adds the bytes of new messages to the backlog, if the subscription counts bytes.
+    pub(crate) fn add_backlog_bytes(&mut self, topic: Option<&Topic>, (offset, count): (u64, u64)) {
+        let bytes = topic
+            .filter(|_| self.tracks_bytes())
+            .map_or(0, |topic| topic.bytes_in_range(offset, count, u32::MAX));
+        self.backlog_bytes = self.backlog_bytes.saturating_add(bytes);
+    }
+
+    /// The number of messages and bytes that must be evicted. `None` for a deleted subscription, which drops all
+    /// messages anyway.
+    pub(crate) fn excess(&self) -> Option<(u64, u64)> {
+        if self.deleting || self.config.backlog.when_full == WhenFull::RejectPublish {
+            return None;
+        }
+        self.config.backlog.exceeded_by(self.backlog(), self.backlog_bytes)
+    }
+
+    /// Removes the first `count` messages of the ready, delayed or leased run at `position`.
+    fn take_first(
+        &mut self,
+        position: u64,
+        count: u64,
+        ctx: &mut Context<'_>,
+    ) -> Option<(RemovedRun, Option<LeasePart>)> {
+        if let Some(run) = self.take_ready(position, count, ctx) {
+            return Some(((&run).into(), None));
+        }
+        if let Some(run) = self.take_delayed(position, count, ctx) {
+            return Some(((&run).into(), None));
+        }
+        let lease_part = self.take_lease_part(position, (position, position + (count - 1)), ctx)?;
+        Some(((&lease_part.lease).into(), Some(lease_part)))
+    }
+}
+
+impl Shard {
+    /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
+    /// `again`: this already ran for the subscription in this entry.
+    pub(crate) fn enforce_backlog_limit(&mut self, id: SubscriptionId, again: bool, ctx: &mut Context<'_>) {
+        let Some(end) = self.subscriptions.get(&id).map(|s| s.next_position) else { return };
+        while let Some(subscription) = self.subscriptions.get_mut(&id) {
+            let Some(excess) = subscription.excess() else { return };
+            if simulation::bug_enabled("a full backlog does not evict") || !ctx.spend_eviction() {
+                return;
+            }
+            let again = again || subscription.next_position != end;
+            let Some(position) = subscription.oldest_unsettled() else { return };
+            let Some(Run { topic, offset, count, is_leased }) = subscription.run_at(position) else { return };
+            let Some(state) = self.topics.get(&topic) else { return };
+            let Some((first, block)) = state.blocks_in(offset, offset.saturating_add(count)).next() else {
+                return;
+            };
+            let Some(skipped) = offset.checked_sub(first) else { return };
+            let too_many = excess.0.max(block.messages_for_bytes(skipped, excess.1));
+            let mut count = count.min(u64::from(block.count) - skipped).min(too_many);
+            // Messages that a purge covers count as purged, so stop at the end of the purge.
+            let purged = subscription.purge_end(is_leased).saturating_sub(position);
+            if purged > 0 {
+                count = count.min(purged);
+            }
+            let dead_letters = subscription.config.backlog.when_full == WhenFull::DeadLetterOldest;
+            let was_evicted_before = block.was_dead_lettered_for(DeathReason::BacklogFull);
+            let Some((removed, lease_part)) = subscription.take_first(position, count, ctx) else { return };
+            ctx.touch_subscription(id);
+            if let Some(lease_part) = lease_part {
+                simulation::reached("leased message evicted");
+                self.restore_credit(
+                    (id, lease_part.lease.consumer),
+                    lease_part.removed_start,
+                    lease_part.added_start,
+                    lease_part.lease.count,
+                );
+            }
+            if purged > 0 || self.deleting_topics.contains(&topic) {
+                self.finish_messages(id, removed, Outcome::Purged, ctx);
+            } else if dead_letters && !was_evicted_before && (!again || ctx.spend_overflow()) {
+                simulation::reached("oldest message dead-lettered");
+                self.dead_letter_or_drop((id, position), removed, DeathReason::BacklogFull, ctx);
+            } else if dead_letters {
+                // Bypass the dead-letter topic, which could overflow further subscriptions.
+                self.dead_letter_in_place((id, position), &removed, DeathReason::BacklogFull, ctx);
+            } else {
+                simulation::reached("oldest message dropped");
+                self.finish_messages(id, removed, Outcome::Dropped { reason: DeathReason::BacklogFull }, ctx);
+            }
+        }
+    }
+}
+
+impl Block {
+    /// The share of the block's bytes for the `count` messages that follow the first `skipped`. The shares of all parts
+    /// add up to the block's size.
+    pub(crate) fn byte_share(&self, skipped: u64, count: u64) -> u64 {
+        byte_share((self.bytes, self.count), skipped, count)
+    }
+
+    /// How many messages after the first `skipped` are needed to reach `bytes`; all of them if they have fewer bytes.
+    pub(crate) fn messages_for_bytes(&self, skipped: u64, bytes: u64) -> u64 {
+        let (all, count) = (u64::from(self.bytes), u64::from(self.count));
+        let left = count.saturating_sub(skipped);
+        match self.byte_share(0, skipped).saturating_add(bytes) {
+            _ if bytes == 0 => 0,
+            upto if upto > all => left,
+            upto => (upto * count).div_ceil(all).saturating_sub(skipped).min(left),
+        }
+    }
+}
+
+/// The share of the bytes for the `count` messages that follow the first `skipped`, in a block of `total` messages.
+pub(crate) fn byte_share((bytes, total): (u32, u32), skipped: u64, count: u64) -> u64 {
+    let total = u64::from(total.max(1));
+    let upto = |messages: u64| u64::from(bytes) * messages.min(total) / total;
+    upto(skipped.saturating_add(count)) - upto(skipped)
+}

@@ -1,0 +1,404 @@
+//! Dead letters that a subscription retains until they are redriven, are discarded or expire.
+//!
+//! Dead letters have their own *numbers*, in the order in which they were dead-lettered, instead of queue positions.
+//! Features that use positions therefore ignore them: purges, marks, key order, the backlog limit and the age
+//! of the oldest message.
+
+use crate::config::DeadLetterLimits;
+use crate::message::finished::Outcome;
+use crate::message::provenance::DeathReason;
+use crate::rows::RowKey;
+use crate::rows::dead_letters::NUMBERS_PER_PAGE;
+use crate::shard::{Context, ReadyRun, RemovedRun, Shard, Subscription};
+use quorate_types::{Millis, SubscriptionId, SubscriptionName, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Consecutive messages of a topic that were dead-lettered together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DeadRun {
+    /// The messages, without a TTL.
+    pub(crate) run: ReadyRun,
+    pub(crate) reason: DeathReason,
+    pub(crate) dead_lettered_at: Millis,
+    /// The messages' share of their blocks' bytes when they were dead-lettered.
+    pub(crate) bytes: u64,
+}
+
+impl DeadRun {
+    /// The run's key in [`DeadLetters::by_offset`].
+    fn index_key(&self, number: u64) -> (TopicId, u32, u64, u64) {
+        (self.run.topic, self.run.count.max(1).ilog2(), self.run.offset, number)
+    }
+
+    fn is_continued_by(&self, next: &Self) -> bool {
+        self.run.is_continued_by(&next.run)
+            && (self.reason, self.dead_lettered_at) == (next.reason, next.dead_lettered_at)
+    }
+
+    /// The `count` messages that follow the first `skipped`. The bytes of all parts add up to those of the run.
+    fn part(&self, skipped: u64, count: u64) -> Self {
+        let upto = |messages: u64| {
+            let bytes = u128::from(self.bytes) * u128::from(messages) / u128::from(self.run.count.max(1));
+            u64::try_from(bytes).unwrap_or(u64::MAX)
+        };
+        let run = ReadyRun { offset: self.run.offset + skipped, count, ..self.run };
+        Self { run, bytes: upto(skipped + count) - upto(skipped), ..*self }
+    }
+}
+
+/// The dead letters of one subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DeadLetters {
+    /// Runs by the number of their first message.
+    runs: BTreeMap<u64, DeadRun>,
+    /// The number of the next dead letter. Numbers are never reused.
+    pub(crate) next_number: u64,
+    /// Topic, size class, first offset and number of each run. Rebuilt on load.
+    ///
+    /// Runs can overlap, because a subscription that is bound again from an earlier offset may hold a message twice. The
+    /// size class (the logarithm of the run's length) limits how far before an offset a run that contains it can start.
+    by_offset: BTreeSet<(TopicId, u32, u64, u64)>,
+    /// Total bytes of all runs. Rebuilt on load.
+    bytes: u64,
+}
+
+impl DeadLetters {
+    pub(crate) fn with_next_number(next_number: u64) -> Self {
+        Self { next_number, ..Self::default() }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
+        self.runs.iter().map(|(number, dead_run)| (*number, dead_run))
+    }
+
+    /// The runs whose first number is in `first..=last`.
+    pub(crate) fn starting_in(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, &DeadRun)> {
+        self.runs.range(first..=last).map(|(number, dead_run)| (*number, dead_run))
+    }
+
+    /// The first run that overlaps the numbers `first..=last`, clipped to that range, with the number of its first
+    /// message.
+    pub(crate) fn next_in(&self, first: u64, last: u64) -> Option<(u64, DeadRun)> {
+        let end_of = |(number, dead_run): (&u64, &DeadRun)| number + dead_run.run.count;
+        let around = self.runs.range(..first).next_back().filter(|run| end_of(*run) > first);
+        let (&number, dead_run) = around.or_else(|| self.runs.range(first..).next())?;
+        let begin = number.max(first);
+        let end = (number + dead_run.run.count).min(last.saturating_add(1));
+        (begin < end).then(|| (begin, dead_run.part(begin - number, end - begin)))
+    }
+
+    /// The first consecutive dead letters among the offsets `from..end` of a topic, as their first number and their
+    /// count.
+    pub(crate) fn next_from_topic(&self, topic: TopicId, (from, end): (u64, u64)) -> Option<(u64, u64)> {
+        let class_from = |least| {
+            let later = self.by_offset.range((topic, least, 0, 0)..(topic, u32::MAX, 0, 0));
+            later.map(|(_, class, ..)| *class).next()
+        };
+        let first_in_class = |class: u32| {
+            let earliest = from.saturating_sub(2_u64.saturating_pow(class + 1));
+            let mut candidates = self.by_offset.range((topic, class, earliest, 0)..(topic, class, end, 0));
+            candidates.find_map(|&(.., offset, number)| {
+                let (begin, end) = (from.max(offset), end.min(offset + self.runs.get(&number)?.run.count));
+                (begin < end).then(|| (begin, number + (begin - offset), end - begin))
+            })
+        };
+        let classes = std::iter::successors(class_from(0), |class| class_from(class + 1));
+        classes.filter_map(first_in_class).min().map(|(_, number, count)| (number, count))
+    }
+
+    /// Counts the dead letters that came from a topic.
+    pub(crate) fn count_from_topic(&self, topic: TopicId) -> u64 {
+        let by_offset = self.by_offset.range((topic, 0, 0, 0)..(topic, u32::MAX, 0, 0));
+        by_offset.filter_map(|(.., number)| self.runs.get(number)).map(|dead_run| dead_run.run.count).sum()
+    }
+
+    /// When the oldest dead letter expires.
+    pub(crate) fn next_expiry(&self, limits: &DeadLetterLimits) -> Option<Millis> {
+        self.runs.first_key_value().map(|(_, dead_run)| dead_run.dead_lettered_at.after(limits.age))
+    }
+
+    /// Inserts a run and updates the index and the byte total.
+    pub(crate) fn insert(&mut self, number: u64, dead_run: DeadRun) {
+        self.by_offset.insert(dead_run.index_key(number));
+        self.bytes = self.bytes.saturating_add(dead_run.bytes);
+        self.runs.insert(number, dead_run);
+    }
+
+    fn remove(&mut self, number: u64) -> Option<DeadRun> {
+        let dead_run = self.runs.remove(&number)?;
+        self.by_offset.remove(&dead_run.index_key(number));
+        self.bytes = self.bytes.saturating_sub(dead_run.bytes);
+        Some(dead_run)
+    }
+}
+
+/// A point-in-time summary of a subscription's dead letters. Their count is in [`crate::MessageCounters`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeadLettersView {
+    /// Approximate bytes of all dead letters.
+    pub bytes: u64,
+    /// Log time at which the oldest dead letter expires.
+    pub next_expiry: Option<Millis>,
+    /// The dead letters are at their limit, so further failed messages are requeued.
+    pub is_full: bool,
+}
+
+impl Subscription {
+    pub(crate) fn view_dead_letters(&self) -> DeadLettersView {
+        DeadLettersView {
+            bytes: self.dead_letters.bytes(),
+            next_expiry: self.dead_letters.next_expiry(&self.config.dead_letters),
+            is_full: self.retains_dead_letters() && self.dead_letters_are_full(),
+        }
+    }
+
+    /// Whether the subscription retains failed messages as dead letters instead of dropping them.
+    pub(crate) fn retains_dead_letters(&self) -> bool {
+        self.config.dead_letters.messages_max > 0
+    }
+
+    /// Whether the dead letters have reached their message or byte limit.
+    pub(crate) fn dead_letters_are_full(&self) -> bool {
+        let limits = &self.config.dead_letters;
+        self.counters.dead >= limits.messages_max || self.dead_letters.bytes() >= limits.bytes_max
+    }
+
+    /// How many of `count` messages, with `bytes` in total, fit within the dead-letter limits. `reserved` are messages
+    /// and bytes that will be added first. The last message may exceed the byte limit, so that
+    /// [`Self::dead_letters_are_full`] is exact.
+    pub(crate) fn room_for_dead_letters(&self, (count, bytes): (u64, u64), reserved: (u64, u64)) -> u64 {
+        let limits = &self.config.dead_letters;
+        let messages = count.min(limits.messages_max.saturating_sub(self.counters.dead + reserved.0));
+        let bytes_left = limits.bytes_max.saturating_sub(self.dead_letters.bytes() + reserved.1);
+        if bytes_left >= bytes {
+            return if bytes_left > 0 { messages } else { 0 };
+        }
+        let fitting = (u128::from(bytes_left) * u128::from(count)).div_ceil(u128::from(bytes));
+        messages.min(u64::try_from(fitting).unwrap_or(u64::MAX))
+    }
+
+    fn push_dead_letters(&mut self, dead_run: DeadRun, ctx: &mut Context<'_>) {
+        let number = self.dead_letters.next_number;
+        self.dead_letters.next_number += dead_run.run.count;
+        self.counters.dead += dead_run.run.count;
+        let last = self.dead_letters.runs.last_key_value().map(|(first, last)| (*first, *last));
+        let joined =
+            last.filter(|(first, last)| first + last.run.count == number && last.is_continued_by(&dead_run));
+        let (first, dead_run) = match joined {
+            Some((first, DeadRun { run, bytes, .. })) => {
+                self.dead_letters.remove(first);
+                let run = ReadyRun { count: run.count + dead_run.run.count, ..run };
+                (first, DeadRun { run, bytes: bytes + dead_run.bytes, ..dead_run })
+            }
+            None => (number, dead_run),
+        };
+        self.dead_letters.insert(first, dead_run);
+        ctx.touch(self.dead_letter_page_key(first));
+        ctx.touch_subscription(self.id);
+    }
+
+    /// Removes `count` dead letters starting at number `first`. They must all belong to one run.
+    fn take_dead_letters(&mut self, first: u64, count: u64, ctx: &mut Context<'_>) -> Option<DeadRun> {
+        let number = *self.dead_letters.runs.range(..=first).next_back()?.0;
+        let whole = self.dead_letters.remove(number)?;
+        let (skipped, end) = (first - number, first - number + count);
+        for (from, upto) in [(0, skipped), (end, whole.run.count)] {
+            if from < upto {
+                self.dead_letters.insert(number + from, whole.part(from, upto - from));
+                ctx.touch(self.dead_letter_page_key(number + from));
+            }
+        }
+        self.counters.dead -= count;
+        ctx.touch(self.dead_letter_page_key(number));
+        ctx.touch_subscription(self.id);
+        Some(whole.part(skipped, count))
+    }
+
+    pub(crate) fn dead_letter_page_key(&self, number: u64) -> RowKey {
+        RowKey::DeadLetters(self.id, number / NUMBERS_PER_PAGE)
+    }
+}
+
+impl Shard {
+    /// Names of up to `max` subscriptions whose dead letters are at their limit.
+    #[must_use]
+    pub fn subscriptions_at_dead_letter_limit(&self, max: usize) -> Vec<&SubscriptionName> {
+        let full = self.subscriptions.values().filter(|s| !s.deleting && s.view_dead_letters().is_full);
+        full.map(|subscription| &subscription.name).take(max).collect()
+    }
+
+    /// Retains messages that were removed from the queue as dead letters, regardless of the limits.
+    pub(crate) fn retain_dead_letters(
+        &mut self,
+        id: SubscriptionId,
+        removed: &RemovedRun,
+        reason: DeathReason,
+        ctx: &mut Context<'_>,
+    ) {
+        let (Some(subscription), Some(topic)) =
+            (self.subscriptions.get_mut(&id), self.topics.get(&removed.topic))
+        else {
+            return;
+        };
+        let bytes = topic.bytes_in_range(removed.offset, removed.count, u32::MAX);
+        if subscription.tracks_bytes() {
+            subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
+        }
+        subscription.push_dead_letters(
+            DeadRun { run: removed.to_ready(), reason, dead_lettered_at: ctx.now, bytes },
+            ctx,
+        );
+    }
+
+    /// Drops up to `count` dead letters starting at `number`, from one run and within the entry's budget. Returns how
+    /// many were dropped.
+    pub(crate) fn drop_dead_letters(
+        &mut self,
+        id: SubscriptionId,
+        (number, count): (u64, u64),
+        outcome: impl FnOnce(DeathReason) -> Outcome,
+        ctx: &mut Context<'_>,
+    ) -> u64 {
+        let last = number.saturating_add(count.saturating_sub(1));
+        let found = self.subscriptions.get(&id).and_then(|s| s.dead_letters.next_in(number, last));
+        let Some((number, dead_run)) = found.filter(|_| ctx.spend()) else { return 0 };
+        let blocks_max = ctx.budget().max(1);
+        let (done, blocks) =
+            self.release_messages((id, (&dead_run.run).into()), outcome(dead_run.reason), blocks_max, ctx);
+        ctx.spend_many(blocks);
+        if let Some(subscription) = self.subscriptions.get_mut(&id)
+            && done > 0
+        {
+            subscription.take_dead_letters(number, done, ctx);
+        }
+        done
+    }
+
+    /// Drops expired dead letters, within the entry's budget.
+    pub(crate) fn expire_dead_letters(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        while let Some(subscription) = self.subscriptions.get(&id) {
+            let ends = subscription.dead_letters.next_expiry(&subscription.config.dead_letters);
+            let first = subscription
+                .dead_letters
+                .runs
+                .first_key_value()
+                .filter(|_| ends.is_some_and(|at| at <= ctx.now));
+            let Some((&number, dead_run)) = first else { return };
+            let count = dead_run.run.count;
+            if self.drop_dead_letters(id, (number, count), |reason| Outcome::Dropped { reason }, ctx) < count
+            {
+                return;
+            }
+        }
+    }
+
+    /// Drops a subscription's dead letters that came from a deleted topic. Returns `false` if the entry's budget ran
+    /// out first.
+    pub(crate) fn sweep_dead_letters(
+        &mut self,
+        id: SubscriptionId,
+        topic: TopicId,
+        ctx: &mut Context<'_>,
+    ) -> bool {
+        while let Some(subscription) = self.subscriptions.get(&id) {
+            let Some(dead) = subscription.dead_letters.next_from_topic(topic, (0, u64::MAX)) else { break };
+            if self.drop_dead_letters(id, dead, |_| Outcome::Purged, ctx) < dead.1 {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Removes the dead letters with offsets `from..end` of a topic, because those messages were routed to the
+    /// subscription again.
+    pub(crate) fn remove_rerouted_dead_letters(
+        &mut self,
+        id: SubscriptionId,
+        (topic, from, end): (TopicId, u64, u64),
+        ctx: &mut Context<'_>,
+    ) {
+        while let Some(subscription) = self.subscriptions.get_mut(&id) {
+            let Some((number, count)) = subscription.dead_letters.next_from_topic(topic, (from, end)) else {
+                return;
+            };
+            let Some(dead_run) = subscription.take_dead_letters(number, count, ctx) else { return };
+            ctx.spend();
+            self.release_messages((id, (&dead_run.run).into()), Outcome::Purged, u32::MAX, ctx);
+        }
+    }
+
+    /// Appends dead letters to their subscription's queue as new messages, with no attempts and no TTL.
+    pub(crate) fn requeue_dead_letters(
+        &mut self,
+        id: SubscriptionId,
+        (number, count): (u64, u64),
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let Some(dead_run) = subscription.take_dead_letters(number, count, ctx) else { return };
+        let run = ReadyRun { attempts: 0, ..dead_run.run };
+        if subscription.tracks_bytes()
+            && let Some(topic) = self.topics.get_mut(&run.topic)
+        {
+            topic.mark_byte_accounted((run.offset, run.count), ctx);
+            subscription.add_backlog_bytes(Some(topic), (run.offset, run.count));
+        }
+        let position = subscription.next_position;
+        subscription.next_position += run.count;
+        // These messages now follow messages with later offsets.
+        subscription.last_rewind_position = subscription.next_position;
+        subscription.put_ready(position, run, ctx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::options::Label;
+
+    fn dead_run(offset: u64, count: u64, bytes: u64) -> DeadRun {
+        let run = ReadyRun { topic: TopicId::new(1), offset, count, attempts: 1, label: Label::default() };
+        DeadRun { run, reason: DeathReason::Rejected, dead_lettered_at: Millis::new(5), bytes }
+    }
+
+    #[test]
+    fn bytes_of_parts_add_up_to_the_run() {
+        let whole = dead_run(10, 3, 100);
+        let parts = [whole.part(0, 1), whole.part(1, 1), whole.part(2, 1)];
+        assert_eq!(parts.map(|part| part.run.offset), [10, 11, 12]);
+        assert_eq!(parts.map(|part| part.bytes).iter().sum::<u64>(), 100);
+        assert_eq!(whole.part(0, 3), whole);
+    }
+
+    #[test]
+    fn every_offset_of_overlapping_runs_is_found() {
+        for length in 3..40 {
+            let mut dead = DeadLetters::default();
+            dead.insert(0, dead_run(100, length, 0));
+            dead.insert(length, dead_run(101, 1, 0));
+            let find = |offset| dead.next_from_topic(TopicId::new(1), (offset, offset + 1));
+            (0..length).for_each(|number| assert_eq!(find(100 + number), Some((number, 1))));
+            assert_eq!([find(99), find(100 + length)], [None, None]);
+        }
+    }
+
+    #[test]
+    fn dead_letters_are_found_by_number_and_by_topic() {
+        let mut dead = DeadLetters::default();
+        dead.insert(4, dead_run(100, 3, 30));
+        dead.insert(10, dead_run(50, 2, 20));
+        let numbers = |first, last| dead.next_in(first, last).map(|(n, dead_run)| (n, dead_run.run.count));
+        assert_eq!([numbers(0, 3), numbers(0, 5)], [None, Some((4, 2))]);
+        assert_eq!([numbers(6, 99), numbers(7, 99), numbers(12, 99)], [Some((6, 1)), Some((10, 2)), None]);
+        let messages = |from, end| dead.next_from_topic(TopicId::new(1), (from, end));
+        assert_eq!([messages(0, 50), messages(0, 51)], [None, Some((10, 1))]);
+        assert_eq!([messages(101, 200), messages(103, 200)], [Some((5, 2)), None]);
+        assert_eq!(dead.next_from_topic(TopicId::new(2), (0, u64::MAX)), None);
+        assert_eq!((dead.count_from_topic(TopicId::new(1)), dead.bytes()), (5, 50));
+    }
+}

@@ -1,0 +1,181 @@
+//! Dead-lettering: moves failed, expired or evicted messages to the subscription's dead-letter topic, or retains them
+//! in the subscription. The dead-letter topic refers to the original payloads; nothing is copied.
+
+use crate::message::finished::Outcome;
+use crate::message::options::MessageOptions;
+use crate::message::provenance::{Death, DeathReason};
+use crate::op::PublishRun;
+use crate::op::publishes::Runs;
+use crate::shard::topic::{Block, Piece};
+use crate::shard::{Context, DelayedRun, ReadyRun, RemovedRun, Routing, STEPS_PER_ROUTE, Shard, Topic};
+use quorate_types::simulation;
+use quorate_types::{Millis, Subject, SubscriptionId, TopicId};
+use std::time::Duration;
+
+/// Minimum delay for a failed message that cannot be dead-lettered, so that it does not fail again immediately.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
+
+impl Shard {
+    /// Dead-letters or drops messages that were removed from the queue at `position`.
+    ///
+    /// They go to the dead-letter topic if it would store them. They stay in the subscription as dead letters if it
+    /// would not, or if the operation has no steps left to route them.
+    pub(crate) fn dead_letter_or_drop(
+        &mut self,
+        (id, position): (SubscriptionId, u64),
+        removed: impl Into<RemovedRun>,
+        reason: DeathReason,
+        ctx: &mut Context<'_>,
+    ) {
+        let removed = removed.into();
+        let Some(subscription) = self.subscriptions.get(&id) else { return };
+        if reason == DeathReason::Expired && !subscription.config.dead_letter_expired {
+            return self.finish_messages(id, removed, Outcome::Expired, ctx);
+        }
+        let Some(target) = self.dead_letter_topic(id) else {
+            return self.dead_letter_in_place((id, position), &removed, reason, ctx);
+        };
+        let mut done = 0;
+        for (block, run) in self.dead_letter_blocks(id, &removed, reason, ctx.now) {
+            let part = removed.part(done, u64::from(run.count));
+            let place = (id, position + done);
+            done += part.count;
+            let runs = [run];
+            let steps_before = ctx.steps_left();
+            let routing = ctx.with_steps_left(|left| self.route_dead_letters(target, &runs, &block, left));
+            // Routing also uses up transitions, so that timeouts and expiry leave their remaining work to later entries.
+            ctx.spend_many(
+                u32::try_from((steps_before - ctx.steps_left()) / STEPS_PER_ROUTE).unwrap_or(u32::MAX),
+            );
+            let Some(routing) = routing else {
+                simulation::reached("dead-letter topic stores nothing");
+                self.dead_letter_in_place(place, &part, reason, ctx);
+                continue;
+            };
+            let offset = self.topics.get(&target).map_or(0, |topic| topic.next_offset);
+            if !simulation::bug_enabled("a dead letter is lost") {
+                simulation::reached("dead letter stored");
+                self.append_and_forward(Runs::Plain(&runs), block, &routing, ctx);
+            }
+            self.finish_messages(id, part, Outcome::DeadLettered { reason, topic: target, offset }, ctx);
+        }
+    }
+
+    /// Retains messages in their subscription as dead letters, or drops them if it retains none.
+    ///
+    /// At the limit, failed messages are requeued. Expired and evicted messages cannot be requeued, so they exceed the
+    /// limit; the subscription then refuses publishes.
+    pub(crate) fn dead_letter_in_place(
+        &mut self,
+        (id, position): (SubscriptionId, u64),
+        removed: &RemovedRun,
+        reason: DeathReason,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(subscription) = self.subscriptions.get(&id) else { return };
+        if !subscription.retains_dead_letters() {
+            let outcome =
+                if reason == DeathReason::Expired { Outcome::Expired } else { Outcome::Dropped { reason } };
+            return self.finish_messages(id, *removed, outcome, ctx);
+        }
+        let retained = match reason {
+            DeathReason::Expired | DeathReason::BacklogFull => removed.count,
+            DeathReason::Rejected | DeathReason::MaxAttempts => {
+                let topic = self.topics.get(&removed.topic);
+                let bytes =
+                    topic.map_or(0, |topic| topic.bytes_in_range(removed.offset, removed.count, u32::MAX));
+                subscription.room_for_dead_letters((removed.count, bytes), (0, 0))
+            }
+        };
+        if retained > 0 {
+            self.retain_dead_letters(id, &removed.part(0, retained), reason, ctx);
+        }
+        if retained < removed.count {
+            simulation::reached("no room for a dead letter");
+            self.retry_later(
+                (id, position + retained),
+                &removed.part(retained, removed.count - retained),
+                ctx,
+            );
+        }
+    }
+
+    /// Requeues failed messages at their positions, to be redelivered after the longest backoff.
+    fn retry_later(
+        &mut self,
+        (id, position): (SubscriptionId, u64),
+        removed: &RemovedRun,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        if subscription.config.kind.has_sticky_keys() {
+            subscription.keys.record_requeue(removed.label.key, position);
+        }
+        subscription.counters.redelivered += removed.count;
+        let due = ctx.now.after(subscription.config.backoff.longest_delay().max(RETRY_DELAY_MIN));
+        let run = ReadyRun { label: removed.label, ..removed.to_ready() };
+        subscription.put_delayed(position, DelayedRun { run, due }, ctx);
+        ctx.touch_subscription(id);
+    }
+
+    /// The subscription's dead-letter topic, if it has one. That topic cannot be deleted while the subscription uses
+    /// it.
+    pub(crate) fn dead_letter_topic(&self, id: SubscriptionId) -> Option<TopicId> {
+        let name = self.subscriptions.get(&id)?.config.dead_letter_topic.as_ref()?;
+        self.topic_names.get(name.as_str())
+    }
+
+    /// Routes dead letters from their dead-letter topic. `None` if they are not certain to be stored, or if
+    /// `steps_left` does not suffice.
+    pub(crate) fn route_dead_letters(
+        &self,
+        target: TopicId,
+        runs: &[PublishRun],
+        block: &Block,
+        steps_left: &mut u64,
+    ) -> Option<Routing> {
+        let runs = Runs::Plain(runs);
+        let routing = self.route_within(target, runs, steps_left)?;
+        (!self.certainly_retained(&routing, runs, Some(block)).is_empty()).then_some(routing)
+    }
+
+    /// Builds the blocks to append to the dead-letter topic: one for each source block of the messages.
+    pub(crate) fn dead_letter_blocks(
+        &self,
+        id: SubscriptionId,
+        removed: &RemovedRun,
+        reason: DeathReason,
+        now: Millis,
+    ) -> Vec<(Block, PublishRun)> {
+        let (Some(subscription), Some(origin)) =
+            (self.subscriptions.get(&id), self.topics.get(&removed.topic))
+        else {
+            return Vec::new();
+        };
+        // The state machine does not know the original subjects, so dead letters are routed by the subscription's name.
+        let subject = Subject::parse(subscription.name.as_str()).unwrap_or_default();
+        let death = Death {
+            subscription: subscription.name.clone(),
+            reason,
+            attempts: removed.attempts,
+            count: 1,
+            at: now,
+            topic: origin.name.clone(),
+        };
+        let run = |count| PublishRun { subject: subject.clone(), count, options: MessageOptions::default() };
+        let blocks = reference_blocks(origin, removed, &death, now).into_iter();
+        blocks
+            .map(|block| {
+                let run = run(block.count);
+                (block, run)
+            })
+            .collect()
+    }
+}
+
+/// Builds blocks that refer to the messages' original payloads.
+fn reference_blocks(origin: &Topic, run: &RemovedRun, death: &Death, now: Millis) -> Vec<Block> {
+    let end = run.offset.saturating_add(run.count);
+    let reference = |piece: Piece<'_>| piece.reference(&origin.name, Some(death), now);
+    origin.pieces(run.offset, end).filter_map(reference).collect()
+}

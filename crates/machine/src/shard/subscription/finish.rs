@@ -1,0 +1,169 @@
+//! Finishing messages: the single path by which messages leave a subscription permanently, whether they were acked,
+//! expired, dead-lettered, dropped or purged.
+
+use crate::message::finished::{FinishedRun, Outcome};
+use crate::message::options::Label;
+use crate::shard::{Context, Lease, ReadyRun, Shard, Subscription};
+use quorate_types::{ConsumerId, SubscriptionId, TopicId};
+
+/// Consecutive messages that were removed from a subscription's queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RemovedRun {
+    pub(crate) topic: TopicId,
+    pub(crate) offset: u64,
+    pub(crate) count: u64,
+    /// Number of delivery attempts.
+    pub(crate) attempts: u32,
+    /// The consumer that held the messages, if they were leased.
+    pub(crate) consumer: Option<ConsumerId>,
+    pub(crate) label: Label,
+}
+
+impl RemovedRun {
+    /// The `count` messages that follow the first `skipped`.
+    pub(crate) fn part(&self, skipped: u64, count: u64) -> Self {
+        Self { offset: self.offset + skipped, count, ..*self }
+    }
+
+    /// The messages as a ready run without a TTL.
+    pub(crate) fn to_ready(self) -> ReadyRun {
+        let Self { topic, offset, count, attempts, label, .. } = self;
+        ReadyRun { topic, offset, count, attempts, label: label.without_expiry() }
+    }
+}
+
+impl From<&ReadyRun> for RemovedRun {
+    fn from(run: &ReadyRun) -> Self {
+        let ReadyRun { topic, offset, count, attempts, label } = *run;
+        Self { topic, offset, count, attempts, consumer: None, label }
+    }
+}
+
+impl From<&Lease> for RemovedRun {
+    fn from(lease: &Lease) -> Self {
+        let Lease { topic, offset, count, attempt, consumer, label, .. } = *lease;
+        Self { topic, offset, count, attempts: attempt, consumer: Some(consumer), label }
+    }
+}
+
+impl Shard {
+    /// Finishes messages that were removed from the queue: updates the counter for `outcome`, releases their blocks and
+    /// records a [`FinishedRun`] event.
+    pub(crate) fn finish_messages(
+        &mut self,
+        id: SubscriptionId,
+        removed: impl Into<RemovedRun>,
+        outcome: Outcome,
+        ctx: &mut Context<'_>,
+    ) {
+        self.finish_messages_within(id, removed.into(), outcome, u32::MAX, ctx);
+    }
+
+    /// Like [`Self::finish_messages`], but stops after `blocks_max` blocks. Returns the number of messages finished and
+    /// of blocks visited.
+    pub(crate) fn finish_messages_within(
+        &mut self,
+        id: SubscriptionId,
+        removed: RemovedRun,
+        outcome: Outcome,
+        blocks_max: u32,
+        ctx: &mut Context<'_>,
+    ) -> (u64, u32) {
+        let is_seeking = |s: &Subscription| {
+            s.leases_revoked && !s.deleting && s.retains_dead_letters() && !s.topics.contains(&removed.topic)
+        };
+        if outcome == Outcome::Purged
+            && self.subscriptions.get(&id).is_some_and(is_seeking)
+            && !self.is_deleting(removed.topic)
+        {
+            return self.purge_unbound(id, removed, blocks_max, ctx);
+        }
+        self.remove_from_backlog((id, removed), outcome, blocks_max, ctx)
+    }
+
+    /// Purges messages of an unbound topic during a seek, which cannot deliver them again. Messages that were redriven
+    /// from a dead-letter topic become dead letters of the subscription, so that they are not lost.
+    fn purge_unbound(
+        &mut self,
+        id: SubscriptionId,
+        removed: RemovedRun,
+        blocks_max: u32,
+        ctx: &mut Context<'_>,
+    ) -> (u64, u32) {
+        let (mut done, mut blocks) = (0, 0);
+        while done < removed.count && blocks < blocks_max {
+            let (Some(subscription), Some(topic)) =
+                (self.subscriptions.get(&id), self.topics.get(&removed.topic))
+            else {
+                break;
+            };
+            let (offset, end) = (removed.offset + done, removed.offset + removed.count);
+            let Some((first, block)) = topic.blocks_in(offset, end).next() else { break };
+            let part = removed.part(done, end.min(first + u64::from(block.count)) - offset);
+            let death = block.origin.as_deref().and_then(|origin| origin.provenance.death());
+            match death.filter(|death| death.subscription == subscription.name).map(|death| death.reason) {
+                Some(reason) => self.retain_dead_letters(id, &part, reason, ctx),
+                None => _ = self.remove_from_backlog((id, part), Outcome::Purged, u32::MAX, ctx),
+            }
+            (done, blocks) = (done + part.count, blocks + 1);
+        }
+        (done, blocks)
+    }
+
+    fn remove_from_backlog(
+        &mut self,
+        (id, removed): (SubscriptionId, RemovedRun),
+        outcome: Outcome,
+        blocks_max: u32,
+        ctx: &mut Context<'_>,
+    ) -> (u64, u32) {
+        // Count the bytes first: releasing the messages may remove their blocks.
+        if let Some(subscription) = self.subscriptions.get_mut(&id).filter(|s| s.tracks_bytes())
+            && let Some(topic) = self.topics.get(&removed.topic)
+        {
+            let bytes = topic.bytes_in_range(removed.offset, removed.count, blocks_max);
+            subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
+        }
+        self.release_messages((id, removed), outcome, blocks_max, ctx)
+    }
+
+    /// Like [`Self::finish_messages_within`], but leaves the backlog bytes unchanged. Called directly for dead letters,
+    /// which are not part of the backlog.
+    pub(crate) fn release_messages(
+        &mut self,
+        (id, removed): (SubscriptionId, RemovedRun),
+        outcome: Outcome,
+        blocks_max: u32,
+        ctx: &mut Context<'_>,
+    ) -> (u64, u32) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return (0, 0) };
+        let RemovedRun { topic, offset, count, attempts, consumer, .. } = removed;
+        let (mut done, mut blocks) = (count, 0);
+        if let Some(state) = self.topics.get_mut(&topic) {
+            (done, blocks) = state.release(offset, count, blocks_max, ctx);
+        }
+        let counters = &mut subscription.counters;
+        let counter = match outcome {
+            Outcome::Acked => &mut counters.acked,
+            Outcome::Expired => &mut counters.expired,
+            Outcome::DeadLettered { .. } => &mut counters.dead_lettered,
+            Outcome::Dropped { .. } => &mut counters.dropped,
+            Outcome::Purged => &mut counters.purged,
+        };
+        *counter += done;
+        if done > 0 {
+            let at = ctx.now;
+            ctx.record_finished(FinishedRun {
+                subscription: id,
+                topic,
+                offset,
+                count: done,
+                outcome,
+                attempts,
+                consumer,
+                at,
+            });
+        }
+        (done, blocks)
+    }
+}

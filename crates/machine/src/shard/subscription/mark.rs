@@ -1,0 +1,135 @@
+//! Marks: named points in a subscription's progress to which it can later seek.
+//! A mark does not retain any messages.
+//!
+//! For each topic, a mark stores the offset below which all messages were settled. Runs are not indexed by topic, so
+//! creating a mark scans them in order of position, within a budget. Offsets normally rise with positions, so a topic's
+//! first run is its oldest. That does not hold after a rewind, so every run below
+//! [`Subscription::last_rewind_position`] is scanned.
+
+use crate::shard::context::Context;
+use crate::shard::{Shard, Subscription, Topic};
+use quorate_types::{Millis, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A saved offset for each topic of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    /// Number of the mark's row: the lowest that was free.
+    pub(crate) number: u64,
+    /// Log time at which the mark was created.
+    pub(crate) at: Millis,
+    /// The oldest unsettled offset of each topic, sorted by topic.
+    pub(crate) offsets: Vec<(TopicId, u64)>,
+}
+
+impl Mark {
+    /// The mark's offset in a topic. `None` if the topic was not bound when the mark was created.
+    pub(crate) fn offset(&self, topic: TopicId) -> Option<u64> {
+        let found = self.offsets.binary_search_by_key(&topic, |(topic, _)| *topic);
+        found.ok().and_then(|i| self.offsets.get(i)).map(|(_, offset)| *offset)
+    }
+}
+
+impl Subscription {
+    /// The lowest number that no mark has.
+    pub(crate) fn free_mark_number(&self) -> u64 {
+        let mut used: Vec<u64> = self.marks.values().map(|mark| mark.number).collect();
+        used.sort_unstable();
+        (0u64..).zip(&used).find(|(free, used)| free != *used).map_or(used.len() as u64, |(free, _)| free)
+    }
+
+    /// The first position that the current purge does not cover, for leased or for other messages.
+    pub(crate) fn purge_end(&self, leased: bool) -> u64 {
+        if self.deleting {
+            u64::MAX
+        } else if leased && !self.leases_revoked {
+            0
+        } else {
+            self.purge_below
+        }
+    }
+}
+
+impl Shard {
+    /// The topics that are bound to a subscription and not deleted, in order.
+    pub(crate) fn bound_topics(&self, subscription: &Subscription) -> Vec<&Topic> {
+        let topics = subscription.topics.iter().filter_map(|id| self.topics.get(id));
+        topics.filter(|topic| !topic.is_deleting()).collect()
+    }
+
+    /// For each bound topic, the oldest offset that the subscription has not settled or not received yet. If the budget
+    /// runs out before a topic is resolved, uses its oldest retained offset: an offset that is too early loses no
+    /// message.
+    pub(crate) fn oldest_offsets(
+        &self,
+        subscription: &Subscription,
+        ctx: &mut Context<'_>,
+    ) -> Vec<(TopicId, u64)> {
+        let topics = self.bound_topics(subscription);
+        // The oldest offset so far, and whether it is final.
+        let mut found: BTreeMap<TopicId, (u64, bool)> =
+            topics.iter().map(|topic| (topic.id, (u64::MAX, false))).collect();
+        let mut unresolved = found.len();
+        let mut from = 0;
+        let mut scanned_all = true;
+        while unresolved > 0 {
+            let Some(position) = subscription.next_run_start(from) else { break };
+            let Some(run) = subscription.run_at(position) else { break };
+            if !ctx.spend_mark_visit() {
+                scanned_all = false;
+                break;
+            }
+            from = position.saturating_add(run.count);
+            let purge_end = subscription.purge_end(run.is_leased);
+            if from <= purge_end {
+                continue;
+            }
+            let offset = run.offset + purge_end.saturating_sub(position);
+            if let Some((oldest, is_final)) = found.get_mut(&run.topic).filter(|(_, is_final)| !*is_final) {
+                *oldest = offset.min(*oldest);
+                *is_final = from > subscription.last_rewind_position;
+                unresolved -= usize::from(*is_final);
+            }
+        }
+        let oldest = |topic: &&Topic| {
+            let (unsettled, is_final) = found.get(&topic.id).copied().unwrap_or((u64::MAX, false));
+            let seen = if scanned_all || is_final { unsettled } else { topic.first_offset() };
+            let cursor = topic.backfills.get(&subscription.id).map_or(topic.next_offset, |c| c.cursor);
+            (topic.id, seen.min(cursor))
+        };
+        topics.iter().map(oldest).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::SubscriptionConfig;
+    use quorate_types::{MarkName, SubscriptionId, SubscriptionName};
+
+    fn mark(number: u64) -> Mark {
+        Mark { number, at: Millis::new(1), offsets: vec![(TopicId::new(2), 7), (TopicId::new(9), 0)] }
+    }
+
+    #[test]
+    fn mark_has_offsets_only_for_bound_topics() {
+        let of = |topic| mark(0).offset(TopicId::new(topic));
+        assert_eq!([of(1), of(2), of(3), of(9)], [None, Some(7), None, Some(0)]);
+    }
+
+    #[test]
+    fn new_mark_takes_the_lowest_free_number() {
+        let name = SubscriptionName::parse("s").unwrap();
+        let mut subscription = Subscription::new(SubscriptionId::new(1), name, SubscriptionConfig::default());
+        for number in [2, 0, 1] {
+            let name = MarkName::parse(&format!("m{number}")).unwrap();
+            subscription.marks.insert(name, mark(number));
+        }
+        assert_eq!(subscription.free_mark_number(), 3);
+        subscription.marks.remove("m1");
+        assert_eq!(subscription.free_mark_number(), 1);
+        subscription.marks.clear();
+        assert_eq!(subscription.free_mark_number(), 0);
+    }
+}

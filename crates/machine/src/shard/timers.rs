@@ -1,0 +1,318 @@
+//! Timer tasks: work that the shard does without a request, such as lease timeouts, delays and retention, and jobs that
+//! are too large for one log entry.
+//!
+//! Each entry has a budget of *transitions*. A transition is a visit to one run, lease or block, so purging ten million
+//! messages in ten thousand blocks is the work of one entry.
+
+use super::delivery::requeue::LeaseEndReason;
+use super::subscription::Run;
+use super::topic::SweepCursor;
+use super::{Context, RemovedRun, Shard, Subscription, Topic};
+use crate::message::finished::Outcome;
+use crate::rows::RowKey;
+use quorate_types::simulation;
+use quorate_types::{ConsumerId, Millis, SessionId, SubscriptionId, TopicId};
+use std::collections::BTreeSet;
+
+/// A task in the shard's timer queue. A task with unfinished work is scheduled for time 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TimerTask {
+    /// Requeues the leases of an ended session.
+    RequeueSessionLeases(SessionId),
+    /// Drops the messages of a purged or deleted subscription.
+    Purge(SubscriptionId),
+    /// Removes a deleted topic's messages from all subscriptions.
+    Sweep(TopicId),
+    /// Handles a subscription's expired leases, delays, TTLs and dead letters.
+    Timeouts(SubscriptionId),
+    /// Removes blocks that retention no longer covers.
+    Retention(TopicId),
+    /// Advances a subscription's backfill from a topic.
+    Backfill(TopicId, SubscriptionId),
+    /// Removes a topic's expired message IDs.
+    ExpireMessageIds(TopicId),
+    /// Removes a compacted topic's expired tombstones, or all keys of a topic that is no longer compacted.
+    ExpireKeys(TopicId),
+    /// Evicts the rest of a backlog that one entry could not bring within its limit.
+    Evict(SubscriptionId),
+}
+
+const IMMEDIATELY: Option<Millis> = Some(Millis::new(0));
+
+/// The position with the earliest time, if that time is not after `now`.
+pub(super) fn first_due(times: &BTreeSet<(Millis, u64)>, now: Millis) -> Option<u64> {
+    times.first().filter(|(at, _)| *at <= now).map(|(_, position)| *position)
+}
+
+impl Shard {
+    /// When the next timer task is due; 0 means immediately.
+    pub(crate) fn next_due(&self) -> Option<Millis> {
+        self.timers.next_deadline()
+    }
+
+    /// Runs the timer tasks that are due, within the entry's budget.
+    pub(crate) fn tick(&mut self, ctx: &mut Context<'_>) {
+        while ctx.budget() > 0 {
+            let Some(task) = self.timers.first_due(ctx.now) else { return };
+            self.run_task(task, ctx);
+            self.schedule(task);
+        }
+    }
+
+    /// Runs a task. It either finishes or uses some of the budget, which guarantees that [`Self::tick`] terminates.
+    pub(super) fn run_task(&mut self, task: TimerTask, ctx: &mut Context<'_>) {
+        match task {
+            TimerTask::RequeueSessionLeases(session) => self.requeue_session_leases(session, ctx),
+            TimerTask::Purge(id) => self.continue_purge(id, ctx),
+            TimerTask::Sweep(id) => self.sweep_topic(id, ctx),
+            TimerTask::Timeouts(id) => {
+                self.expire_leases(id, ctx);
+                self.end_delays(id, ctx);
+                self.expire_messages(id, ctx);
+                self.expire_dead_letters(id, ctx);
+            }
+            TimerTask::Retention(id) => self.prune(id, ctx),
+            TimerTask::Backfill(topic, subscription) => self.advance_backfill((topic, subscription), ctx),
+            TimerTask::ExpireMessageIds(id) => self.expire_message_ids(id, ctx),
+            TimerTask::ExpireKeys(id) => self.expire_keys(id, ctx),
+            TimerTask::Evict(id) => {
+                ctx.spend();
+                self.enforce_backlog_limit(id, false, ctx);
+            }
+        }
+    }
+
+    /// Computes when a task is next due and updates the timer queue.
+    pub(super) fn schedule(&mut self, task: TimerTask) {
+        let subscription = |id| self.subscriptions.get(&id);
+        let topic = |id| self.topics.get(&id);
+        let at = match task {
+            TimerTask::RequeueSessionLeases(session) => {
+                IMMEDIATELY.filter(|_| self.ending_sessions.contains(&session))
+            }
+            TimerTask::Purge(id) => {
+                subscription(id).filter(|s| s.deleting || s.purge_below > 0).and(IMMEDIATELY)
+            }
+            TimerTask::Timeouts(id) => {
+                subscription(id).filter(|s| !s.deleting).and_then(Subscription::next_timeout)
+            }
+            TimerTask::Evict(id) => subscription(id).and_then(Subscription::excess).and(IMMEDIATELY),
+            TimerTask::Sweep(id) => {
+                topic(id).filter(|t| t.sweep.is_some_and(|sweep| sweep != SweepCursor::END)).and(IMMEDIATELY)
+            }
+            TimerTask::Retention(id) => topic(id).and_then(|t| t.next_prune_time()),
+            TimerTask::ExpireKeys(id) => topic(id).and_then(|t| t.next_key_expiry()),
+            TimerTask::ExpireMessageIds(id) => {
+                topic(id).and_then(|t| t.message_ids.next_expiry(t.config.message_id_window))
+            }
+            TimerTask::Backfill(topic, subscription) => {
+                let pair = (topic, subscription);
+                let (by_ticks, by_leader) = self.pending_backfill_work(pair);
+                if by_leader {
+                    self.pending_scans.insert(pair);
+                } else {
+                    self.pending_scans.remove(&pair);
+                }
+                IMMEDIATELY.filter(|_| by_ticks)
+            }
+        };
+        self.timers.set(task, at);
+    }
+
+    pub(super) fn schedule_subscription(&mut self, id: SubscriptionId) {
+        self.schedule(TimerTask::Purge(id));
+        self.schedule(TimerTask::Timeouts(id));
+        self.schedule(TimerTask::Evict(id));
+    }
+
+    pub(super) fn schedule_topic(&mut self, id: TopicId) {
+        self.schedule(TimerTask::Sweep(id));
+        self.schedule(TimerTask::Retention(id));
+        self.schedule(TimerTask::ExpireMessageIds(id));
+        self.schedule(TimerTask::ExpireKeys(id));
+        if self.topics.get(&id).is_some_and(Topic::is_compacted) {
+            self.compacted_topics.insert(id);
+        } else {
+            self.compacted_topics.remove(&id);
+        }
+    }
+
+    fn requeue_session_leases(&mut self, session: SessionId, ctx: &mut Context<'_>) {
+        while let Some((&id, consumer)) = self.consumers.range(ConsumerId { session, number: 0 }..).next() {
+            if id.session != session {
+                break;
+            }
+            if !ctx.spend() {
+                return;
+            }
+            let (subscription, lease) = (consumer.subscription, consumer.lease_starts.first().copied());
+            match lease {
+                Some(position) => self.end_lease(subscription, position, LeaseEndReason::Detached, ctx),
+                None => self.detach(id, u64::MAX, ctx),
+            }
+        }
+        self.ending_sessions.remove(&session);
+    }
+
+    fn expire_leases(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        while let Some(subscription) = self.subscriptions.get(&id) {
+            let Some(position) = first_due(&subscription.lease_deadlines, ctx.now) else { return };
+            if !ctx.spend() {
+                return;
+            }
+            simulation::reached("lease timed out");
+            self.end_lease(id, position, LeaseEndReason::TimedOut, ctx);
+        }
+    }
+
+    /// Drops ready and delayed messages below the purge position, and after a seek the leased ones too. Drops all
+    /// messages of a deleted subscription, and then removes it.
+    fn continue_purge(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        while let Some(subscription) = self.subscriptions.get_mut(&id) {
+            let below = if subscription.deleting { u64::MAX } else { subscription.purge_below };
+            let ready = subscription.ready.first_key_value().filter(|(p, _)| **p < below);
+            if let Some((&position, run)) = ready {
+                let count = run.count.min(below - position);
+                if !self.purge_ready(id, position, count, ctx) {
+                    return;
+                }
+                continue;
+            }
+            let delayed = subscription.delayed.keys().next().copied().filter(|p| *p < below);
+            let takes_leases = subscription.deleting || subscription.leases_revoked;
+            let leased = subscription.leases.keys().next().copied().filter(|_| takes_leases);
+            if let Some(position) = delayed.or(leased) {
+                if !self.purge_lease_or_delayed(id, position, ctx) {
+                    return;
+                }
+                continue;
+            }
+            let dead = subscription.dead_letters.next_in(0, u64::MAX).filter(|_| subscription.deleting);
+            if let Some((number, dead_run)) = dead {
+                let count = dead_run.run.count;
+                if self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx) < count {
+                    return;
+                }
+                continue;
+            }
+            (subscription.purge_below, subscription.leases_revoked) = (0, false);
+            ctx.touch_subscription(id);
+            if subscription.deleting {
+                self.subscriptions.remove(&id);
+                return;
+            }
+            return;
+        }
+    }
+
+    /// Removes a deleted topic's messages and bindings from every subscription.
+    fn sweep_topic(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+        ctx.touch_topic(id);
+        while let Some(at) = self.topics.get(&id).and_then(|t| t.sweep) {
+            let Some((&subscription, state)) = self.subscriptions.range(at.subscription..).next() else {
+                self.set_sweep_cursor(id, SweepCursor::END);
+                return;
+            };
+            let position = if subscription == at.subscription { at.position } else { 0 };
+            if !ctx.spend() {
+                return;
+            }
+            let next = match state.next_run_start(position) {
+                None => {
+                    if !self.sweep_dead_letters(subscription, id, ctx) {
+                        return;
+                    }
+                    self.unbind_all(id, subscription, ctx);
+                    let next = SubscriptionId::new(subscription.get().saturating_add(1));
+                    SweepCursor { subscription: next, position: 0 }
+                }
+                Some(begin) => {
+                    let Some(Run { topic, count, .. }) = state.run_at(begin) else { return };
+                    let purged = topic != id
+                        || self.purge_ready(subscription, begin, count, ctx)
+                        || self.purge_lease_or_delayed(subscription, begin, ctx);
+                    if !purged {
+                        return;
+                    }
+                    SweepCursor { subscription, position: begin.saturating_add(count) }
+                }
+            };
+            self.set_sweep_cursor(id, next);
+        }
+    }
+
+    fn set_sweep_cursor(&mut self, id: TopicId, sweep: SweepCursor) {
+        if let Some(topic) = self.topics.get_mut(&id) {
+            topic.sweep = Some(sweep);
+        }
+    }
+
+    /// Removes all bindings from a topic to a subscription.
+    pub(crate) fn unbind_all(&mut self, topic: TopicId, subscription: SubscriptionId, ctx: &mut Context<'_>) {
+        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let filters = state.unbind_all(subscription);
+        for binding in filters.values() {
+            ctx.touch(RowKey::Binding(topic, subscription, binding.number));
+        }
+        if let Some(state) = self.subscriptions.get_mut(&subscription) {
+            state.topics.remove(&topic);
+            state.binding_count =
+                state.binding_count.saturating_sub(u32::try_from(filters.len()).unwrap_or(u32::MAX));
+        }
+        self.end_backfill((topic, subscription), ctx);
+    }
+
+    /// Purges the first `count` messages of the ready run at `position`, within the entry's budget. Returns `false` if
+    /// some remain, or if no ready run starts at `position`.
+    pub(super) fn purge_ready(
+        &mut self,
+        id: SubscriptionId,
+        position: u64,
+        count: u64,
+        ctx: &mut Context<'_>,
+    ) -> bool {
+        let run = self.subscriptions.get(&id).and_then(|s| s.ready.get(&position)).copied();
+        let Some(run) = run.filter(|_| ctx.spend()) else { return false };
+        let count = count.min(run.count);
+        let removed = RemovedRun { count, ..(&run).into() };
+        let (done, blocks) = self.finish_messages_within(id, removed, Outcome::Purged, ctx.budget(), ctx);
+        ctx.spend_many(blocks);
+        if let Some(subscription) = self.subscriptions.get_mut(&id)
+            && done > 0
+        {
+            subscription.take_ready(position, done, ctx);
+        }
+        ctx.touch_subscription(id);
+        done == count
+    }
+
+    /// Purges the whole lease or delayed run at `position`. Its size is bounded by a consumer's credit or by one block.
+    fn purge_lease_or_delayed(&mut self, id: SubscriptionId, position: u64, ctx: &mut Context<'_>) -> bool {
+        if !ctx.spend() {
+            return false;
+        }
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
+        let lease = subscription.remove_lease(position, ctx);
+        let delayed = subscription.remove_delayed(position, ctx).map(|delayed| delayed.run);
+        let delayed_run = delayed.as_ref().map(RemovedRun::from);
+        let Some(removed) = lease.as_ref().map(RemovedRun::from).or(delayed_run) else { return false };
+        ctx.touch_subscription(id);
+        if let Some(lease) = lease {
+            self.restore_credit((id, lease.consumer), Some(position), None, lease.count);
+        }
+        self.finish_messages(id, removed, Outcome::Purged, ctx);
+        true
+    }
+
+    /// Applies a topic's retention, and removes a deleted topic once it is empty.
+    pub(super) fn prune(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+        let Some(topic) = self.topics.get_mut(&id) else { return };
+        topic.prune(ctx);
+        let is_empty = topic.blocks.is_empty() && topic.message_ids.is_empty();
+        if topic.sweep == Some(SweepCursor::END) && is_empty {
+            self.topics.remove(&id);
+            self.deleting_topics.remove(&id);
+            ctx.touch_topic(id);
+        }
+    }
+}

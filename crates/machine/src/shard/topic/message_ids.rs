@@ -1,0 +1,303 @@
+//! Deduplication by message ID: a topic remembers recently published IDs and detects duplicates from any publisher.
+//!
+//! IDs are numbered in the order in which they were stored, so their timestamps never decrease. An ID stops matching as
+//! soon as it is older than the topic's deduplication *window*. Ticks remove it from memory later.
+
+use crate::message::options::KeyHash;
+use crate::op::applied::Appended;
+use crate::rows::RowKey;
+use crate::rows::message_ids::{IDS_PER_PAGE, Page};
+use crate::shard::{Context, Shard, timers::TimerTask};
+use quorate_types::{LogId, Millis, TopicId, simulation};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// A message ID and the result of the publish that first stored the message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MessageIdRecord {
+    pub(crate) id: KeyHash,
+    pub(crate) stored_at: Millis,
+    pub(crate) offset: u64,
+    pub(crate) routed: u32,
+    pub(crate) log_id: LogId,
+}
+
+impl MessageIdRecord {
+    /// The reply to a later publish with the same ID.
+    pub(crate) fn duplicate_reply(&self) -> Appended {
+        simulation::reached("duplicate detected by message ID");
+        let duplicate_of = Some(self.log_id);
+        Appended {
+            first_offset: self.offset,
+            count: 1,
+            routed: self.routed,
+            duplicate_of,
+            discarded: Vec::new(),
+        }
+    }
+}
+
+/// The message IDs that one topic remembers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MessageIds {
+    /// Oldest first, with consecutive numbers.
+    records: VecDeque<MessageIdRecord>,
+    /// Number of the next ID. The oldest record has the number `next_number - records.len()`.
+    next_number: u64,
+    /// IDs with lower numbers no longer match, regardless of the window.
+    valid_from: u64,
+    /// The highest number of each ID. Derived.
+    by_id: BTreeMap<KeyHash, u64>,
+}
+
+impl MessageIds {
+    /// Creates an empty set with the counters that [`Self::numbers`] returned.
+    pub(crate) fn with_numbers((next_number, valid_from): (u64, u64)) -> Self {
+        Self { next_number, valid_from, ..Self::default() }
+    }
+
+    /// The number of the next ID, and the lowest number that is still valid.
+    pub(crate) fn numbers(&self) -> (u64, u64) {
+        (self.next_number, self.valid_from)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.records.len() as u64
+    }
+
+    fn first_number(&self) -> u64 {
+        self.next_number.saturating_sub(self.count())
+    }
+
+    fn get(&self, number: u64) -> Option<&MessageIdRecord> {
+        self.records.get(usize::try_from(number.checked_sub(self.first_number())?).ok()?)
+    }
+
+    /// Returns the record for this ID if the message was stored within the window.
+    pub(crate) fn find(&self, id: KeyHash, window: Duration, now: Millis) -> Option<&MessageIdRecord> {
+        let number = self.by_id.get(&id).filter(|number| **number >= self.valid_from)?;
+        self.get(*number).filter(|record| record.stored_at.after(window) > now)
+    }
+
+    /// Number of the oldest ID within the window.
+    fn window_start(&self, window: Duration, now: Millis) -> u64 {
+        let expired = self.records.partition_point(|record| record.stored_at.after(window) <= now);
+        self.valid_from.max(self.first_number() + expired as u64)
+    }
+
+    /// Counts the IDs within the window.
+    pub(crate) fn count_within(&self, window: Duration, now: Millis) -> u64 {
+        self.next_number - self.window_start(window, now)
+    }
+
+    /// Appends a record and returns its page number.
+    pub(crate) fn push(&mut self, record: MessageIdRecord) -> u64 {
+        self.by_id.insert(record.id, self.next_number);
+        self.records.push_back(record);
+        self.next_number += 1;
+        (self.next_number - 1) / IDS_PER_PAGE
+    }
+
+    /// Removes the oldest record and returns its page number.
+    fn pop(&mut self) -> Option<u64> {
+        let number = self.first_number();
+        let record = self.records.pop_front()?;
+        if self.by_id.get(&record.id) == Some(&number) {
+            self.by_id.remove(&record.id);
+        }
+        Some(number / IDS_PER_PAGE)
+    }
+
+    /// Makes all current IDs stop matching.
+    pub(crate) fn invalidate_all(&mut self) {
+        self.valid_from = self.next_number;
+    }
+
+    /// Applies a change of the window. IDs that have already expired do not match again under a longer window.
+    pub(crate) fn reconfigure(&mut self, before: Option<Duration>, after: Option<Duration>, now: Millis) {
+        match (before, after) {
+            (Some(before), Some(_)) => self.valid_from = self.window_start(before, now),
+            (_, None) => self.invalidate_all(),
+            (None, Some(_)) => {}
+        }
+    }
+
+    /// When the oldest record can be removed; 0 means immediately.
+    pub(crate) fn next_expiry(&self, window: Option<Duration>) -> Option<Millis> {
+        let oldest = self.records.front()?;
+        let is_valid = self.first_number() >= self.valid_from;
+        Some(window.filter(|_| is_valid).map_or(Millis::new(0), |window| oldest.stored_at.after(window)))
+    }
+
+    /// Numbers of the pages that contain records.
+    pub(crate) fn pages(&self) -> impl Iterator<Item = u64> + use<> {
+        let pages = self.first_number() / IDS_PER_PAGE..self.next_number.div_ceil(IDS_PER_PAGE);
+        pages.take(if self.is_empty() { 0 } else { usize::MAX })
+    }
+
+    /// Returns the number of the first record in `begin..end`, and all records in that range.
+    pub(crate) fn range(&self, begin: u64, end: u64) -> (u64, Vec<MessageIdRecord>) {
+        let first = begin.max(self.first_number());
+        (first, (first..end.min(self.next_number)).map_while(|number| self.get(number).copied()).collect())
+    }
+
+    /// Loads a page. Pages must be loaded in order. Returns `false` if the records do not belong to this page or do not
+    /// continue the previous one.
+    pub(crate) fn load(&mut self, page: u64, Page { first, ids }: Page) -> bool {
+        let last = first.checked_add(ids.len() as u64).and_then(|end| end.checked_sub(1));
+        let in_page = |number: u64| number / IDS_PER_PAGE == page;
+        // This page must start where the loaded records end.
+        let follows = self.newest_number().is_none_or(|newest| newest.checked_add(1) == Some(first));
+        if !in_page(first) || !last.is_some_and(in_page) || !follows {
+            return false;
+        }
+        for (number, record) in (first..).zip(ids) {
+            if self.records.back().is_some_and(|newest| newest.stored_at > record.stored_at) {
+                return false;
+            }
+            self.by_id.insert(record.id, number);
+            self.records.push_back(record);
+        }
+        true
+    }
+
+    /// Whether the loaded records reach up to the most recently assigned number.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.valid_from <= self.next_number
+            && self.newest_number().is_none_or(|newest| newest.checked_add(1) == Some(self.next_number))
+    }
+
+    /// Number of the newest record. `by_id` has it, because no record with the same ID has a higher number.
+    fn newest_number(&self) -> Option<u64> {
+        self.records.back().and_then(|record| self.by_id.get(&record.id)).copied()
+    }
+
+    /// Whether the records are complete and ordered by time, and `by_id` matches them.
+    pub(crate) fn is_consistent(&self) -> bool {
+        let by_id: BTreeMap<KeyHash, u64> =
+            self.records.iter().map(|k| k.id).zip(self.first_number()..).collect();
+        self.is_complete() && by_id == self.by_id && self.records.iter().map(|k| k.stored_at).is_sorted()
+    }
+}
+
+impl Shard {
+    /// Records the ID of a stored message, if the topic has a deduplication window.
+    pub(crate) fn remember_message_id(
+        &mut self,
+        topic: TopicId,
+        id: KeyHash,
+        appended: &Appended,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let Some(window) = state.config.message_id_window else { return };
+        // Remove up to two expired IDs for each new one, so that memory does not grow while ticks are late.
+        for _ in 0..2 {
+            if state.message_ids.next_expiry(Some(window)).is_some_and(|at| at <= ctx.now)
+                && let Some(page) = state.message_ids.pop()
+            {
+                ctx.touch(RowKey::MessageIds(topic, page));
+            }
+        }
+        let (offset, routed) = (appended.first_offset, appended.routed);
+        let page = state.message_ids.push(MessageIdRecord {
+            id,
+            stored_at: ctx.now,
+            offset,
+            routed,
+            log_id: ctx.id,
+        });
+        ctx.touch(RowKey::MessageIds(topic, page));
+        ctx.touch(RowKey::Topic(topic));
+        self.schedule(TimerTask::ExpireMessageIds(topic));
+    }
+
+    /// Removes expired message IDs, within the entry's budget.
+    pub(crate) fn expire_message_ids(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+        let Some(topic) = self.topics.get_mut(&id) else { return };
+        let window = topic.config.message_id_window;
+        while topic.message_ids.next_expiry(window).is_some_and(|at| at <= ctx.now) && ctx.spend() {
+            if let Some(page) = topic.message_ids.pop() {
+                ctx.touch(RowKey::MessageIds(id, page));
+            }
+        }
+        if topic.is_deleting() {
+            // The IDs may have been the last state of the deleted topic.
+            ctx.changed_topics.insert(id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WINDOW: Duration = Duration::from_millis(10);
+
+    fn record(id: u64, stored: u64) -> MessageIdRecord {
+        MessageIdRecord {
+            id: KeyHash::of(&id.to_le_bytes()),
+            stored_at: Millis::new(stored),
+            offset: id,
+            routed: 0,
+            log_id: LogId::default(),
+        }
+    }
+
+    fn ids(all: &[(u64, u64)]) -> MessageIds {
+        let mut ids = MessageIds::default();
+        for (id, stored) in all {
+            ids.push(record(*id, *stored));
+        }
+        ids
+    }
+
+    #[test]
+    fn id_matches_within_window_and_can_be_reused_after_it() {
+        let mut ids = ids(&[(1, 0), (2, 5), (1, 12)]);
+        let find = |ids: &MessageIds, id: u64, now| {
+            ids.find(KeyHash::of(&id.to_le_bytes()), WINDOW, Millis::new(now)).map(|k| k.stored_at.get())
+        };
+        assert_eq!([find(&ids, 1, 12), find(&ids, 1, 21), find(&ids, 1, 22)], [Some(12), Some(12), None]);
+        assert_eq!([find(&ids, 2, 14), find(&ids, 2, 15), find(&ids, 3, 0)], [Some(5), None, None]);
+        assert_eq!([9, 14, 15, 22].map(|now| ids.count_within(WINDOW, Millis::new(now))), [3, 2, 1, 0]);
+        // Removing the older record of ID 1 keeps the newer one.
+        assert_eq!((ids.pop(), find(&ids, 1, 21), ids.is_consistent()), (Some(0), Some(12), true));
+        assert_eq!(ids.next_expiry(Some(WINDOW)), Some(Millis::new(15)));
+        assert_eq!(ids.next_expiry(None), Some(Millis::new(0)));
+    }
+
+    #[test]
+    fn expired_ids_stay_expired_when_window_grows() {
+        let mut ids = ids(&[(1, 0), (2, 5)]);
+        ids.reconfigure(Some(WINDOW), Some(WINDOW * 10), Millis::new(11));
+        assert_eq!(ids.count_within(WINDOW * 10, Millis::new(11)), 1);
+        assert_eq!(ids.next_expiry(Some(WINDOW * 10)), Some(Millis::new(0)));
+        ids.reconfigure(Some(WINDOW), None, Millis::new(12));
+        ids.reconfigure(None, Some(WINDOW * 10), Millis::new(12));
+        assert_eq!(ids.count_within(WINDOW * 10, Millis::new(12)), 0);
+    }
+
+    #[test]
+    fn non_contiguous_pages_are_refused() {
+        let page = |first, all: &[(u64, u64)]| Page {
+            first,
+            ids: all.iter().map(|(id, stored)| record(*id, *stored)).collect(),
+        };
+        let load = |parts: Vec<(u64, Page)>, next| {
+            let mut ids = MessageIds::with_numbers((next, 0));
+            parts.into_iter().all(|(number, page)| ids.load(number, page)) && ids.is_complete()
+        };
+        assert!(load(vec![(0, page(511, &[(1, 1)])), (1, page(512, &[(2, 1)]))], 513));
+        assert!(!load(vec![(0, page(510, &[(1, 1)])), (1, page(512, &[(2, 1)]))], 513));
+        assert!(!load(vec![(0, page(511, &[(1, 1), (2, 1)]))], 513));
+        assert!(!load(vec![(0, page(0, &[(1, 2), (2, 1)]))], 2));
+        assert!(!load(vec![(0, page(0, &[(1, 1)]))], 2));
+        assert!(!load(vec![(0, page(0, &[]))], 0));
+    }
+}

@@ -1,0 +1,126 @@
+//! Users, roles and the permissions that roles grant. They are stored in the system group.
+
+use quorate_types::{Filter, NamespaceName, Permission, RoleName, UserName};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A password hash with its algorithm and parameters, in PHC string format. The state machine neither computes nor
+/// verifies hashes. The `Debug` output hides the value.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordHash(pub String);
+
+impl fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PasswordHash")
+    }
+}
+
+/// A user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserRecord {
+    /// The name of the user.
+    pub name: UserName,
+    /// The password hash. With `None` the user can authenticate only with a certificate or a token.
+    pub password: Option<PasswordHash>,
+    /// The user has the permissions of all of these roles.
+    pub roles: Vec<RoleName>,
+}
+
+/// A role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleRecord {
+    /// The name of the role.
+    pub name: RoleName,
+    /// The role permits whatever any of these grants permits.
+    pub grants: Vec<Grant>,
+}
+
+/// Permissions for the topics and subscriptions whose names match a filter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// The permissions that are granted.
+    pub permissions: Vec<Permission>,
+    /// The namespace in which the grant applies. `None` means all namespaces, including future ones.
+    pub namespace: Option<NamespaceName>,
+    /// The filter that the name of a topic or subscription must match. Names are treated as words separated by dots.
+    pub names: Filter,
+}
+
+impl Grant {
+    /// Whether the grant includes `permission` for the topic or subscription `name`.
+    #[must_use]
+    pub fn permits(&self, permission: Permission, namespace: &str, name: &str) -> bool {
+        self.permits_somewhere(permission, namespace) && self.names.matches(name)
+    }
+
+    /// Whether the grant includes `permission` for at least some names in the namespace.
+    #[must_use]
+    pub fn permits_somewhere(&self, permission: Permission, namespace: &str) -> bool {
+        self.permissions.contains(&permission)
+            && self.namespace.as_ref().is_none_or(|n| n.as_str() == namespace)
+    }
+
+    /// Whether the grant includes `permission` for all names in all namespaces.
+    #[must_use]
+    pub fn permits_everywhere(&self, permission: Permission) -> bool {
+        self.permissions.contains(&permission) && self.namespace.is_none() && self.names.as_str() == "#"
+    }
+}
+
+/// Changes to a user. A field that is `None` leaves the current value unchanged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserChange {
+    /// The new password hash. `Some(None)` removes the password.
+    pub password: Option<Option<PasswordHash>>,
+    /// The new list of roles, which replaces the current list.
+    pub roles: Option<Vec<RoleName>>,
+}
+
+/// A change of users or roles.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessChange {
+    /// Creates a user. Refused (`USER_EXISTS`) if the user already exists.
+    CreateUser {
+        /// The new user.
+        user: UserRecord,
+        /// Whether to create the user only if the cluster has no users yet.
+        only_if_first: bool,
+    },
+    /// Changes a user.
+    ChangeUser {
+        /// The user to change.
+        user: UserName,
+        /// The changes.
+        change: UserChange,
+    },
+    /// Deletes a user.
+    DeleteUser {
+        /// The user to delete.
+        user: UserName,
+    },
+    /// Creates a role, or replaces the grants of an existing role.
+    PutRole {
+        /// The role with all of its grants.
+        role: RoleRecord,
+    },
+    /// Deletes a role. Refused (`ROLE_IN_USE`) while a user has the role.
+    DeleteRole {
+        /// The role to delete.
+        role: RoleName,
+    },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_output_hides_the_password_hash() {
+        let user = UserRecord {
+            name: UserName::parse("ann@example.com").unwrap(),
+            password: Some(PasswordHash("$argon2id$…".to_owned())),
+            roles: Vec::new(),
+        };
+        assert!(!format!("{user:?}").contains("argon"));
+    }
+}

@@ -1,0 +1,487 @@
+//! Tests of operations that are too large for one log entry.
+//!
+//! An entry does a bounded amount of work (`Limits::transitions_max`), and later ticks do the rest. All invariants must
+//! also hold between those entries.
+
+use crate::common::{
+    self, Driver, SHARD, bind, bind_from, create_topic, positions, route_by_subject, sub, topic,
+};
+use quorate_machine::{
+    Answer, BacklogLimit, Effect, MessageOptions, Op, SeekTo, Start, SubscriptionConfig, TopicConfig,
+    Verdict, WhenFull,
+};
+use quorate_types::{ConsumerId, Limits, SessionId};
+use std::time::Duration;
+
+/// More runs than one entry may process.
+const MANY: u64 = 12_000;
+
+/// Number of messages per topic in the test that interleaves two topics.
+const INTERLEAVED: u64 = 500;
+const LEASE_MS: u64 = 10_000;
+
+/// Creates a topic `t` and a subscription `s` that selects subject `a`.
+fn setup() -> (Driver, SessionId) {
+    let (mut driver, session) = Driver::shard();
+    driver.create_topic(session, "t");
+    let config =
+        SubscriptionConfig { lease_timeout: Duration::from_millis(LEASE_MS), ..common::without_backoff() };
+    driver.run_ok(session, common::create_subscription("s", config));
+    driver.run_ok(session, bind("t", "s", "a"));
+    (driver, session)
+}
+
+/// Applies ticks until no timer task is due, and checks the invariants after each. Returns the number of ticks and
+/// their effects.
+fn finish_timer_tasks(driver: &mut Driver) -> (usize, Vec<Effect>) {
+    let mut effects = Vec::new();
+    for ticks in 0..1_000 {
+        if driver.machine.next_due().is_none_or(|at| at.get() > driver.time) {
+            return (ticks, effects);
+        }
+        effects.extend(driver.run_leader(Op::Tick).1);
+        driver.check();
+    }
+    panic!("timer tasks are still due after 1,000 ticks");
+}
+
+/// Publishes `MANY` messages for `s`. They alternate with unrouted messages, so each forms its own run.
+fn publish_separate_runs(driver: &mut Driver, session: SessionId, topic: &str) {
+    let runs: Vec<(&str, u32)> = (0..MANY / 4).flat_map(|_| [("a", 1), ("b", 1)]).collect();
+    (0..4).for_each(|_| drop(driver.publish(session, topic, &runs)));
+}
+
+/// Attaches two consumers and leases `MANY` messages to them, each in its own lease.
+fn many_leases(driver: &mut Driver, session: SessionId) -> [ConsumerId; 2] {
+    let consumers = [1, 2].map(|number| driver.attach(session, number, "s", 10_000).0);
+    publish_separate_runs(driver, session, "t");
+    driver.check();
+    consumers
+}
+
+#[test]
+fn leases_that_expire_together_are_all_redelivered() {
+    let (mut driver, session) = setup();
+    many_leases(&mut driver, session);
+    driver.time += LEASE_MS;
+    finish_timer_tasks(&mut driver);
+    let counters = driver.subscription("s").counters;
+    assert_eq!((counters.redelivered, counters.leased, counters.ready), (MANY, MANY, 0));
+}
+
+#[test]
+fn all_leases_of_an_expired_node_are_requeued() {
+    let (mut driver, session) = setup();
+    many_leases(&mut driver, session);
+    let (reply, _) = driver.run_leader(Op::ExpireNode { session });
+    assert_eq!(reply, Ok(Answer::Done));
+    driver.check();
+    finish_timer_tasks(&mut driver);
+    let session = driver.hello(1, 2);
+    let counters = driver.subscription("s").counters;
+    assert_eq!((counters.ready, counters.leased, counters.redelivered), (MANY, 0, MANY));
+    let mut all = Vec::new();
+    for number in [3, 4] {
+        let (consumer, effects) = driver.attach(session, number, "s", 10_000);
+        all.extend(positions(&effects, consumer));
+    }
+    assert_eq!(all, (0..MANY).map(|p| (p, 2)).collect::<Vec<_>>());
+    driver.check();
+}
+
+#[test]
+fn deleting_a_subscription_with_many_leases_drops_its_blocks() {
+    let (mut driver, session) = setup();
+    many_leases(&mut driver, session);
+    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("s") });
+    driver.check();
+    finish_timer_tasks(&mut driver);
+    assert_eq!(driver.machine.live_blocks(), Vec::<u64>::new());
+    driver.subscribe(session, "s", "t", "#");
+    assert_eq!(driver.subscription("s").counters.routed, 0);
+}
+
+#[test]
+fn subscription_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
+    let (mut driver, session) = setup();
+    many_leases(&mut driver, session);
+    driver.create_topic(session, "u");
+    driver.subscribe(session, "few", "u", "#");
+    driver.attach(session, 3, "few", 10);
+    driver.publish(session, "u", &[("a", 1)]);
+    driver.run_leader(Op::ExpireNode { session }).0.unwrap();
+    assert_eq!(driver.subscription("few").counters.leased, 1, "requeueing must still be in progress");
+    let other = driver.hello(2, 1);
+    driver.run_ok(other, Op::DeleteSubscription { subscription: sub("few") });
+    driver.check();
+    assert_eq!(driver.reloaded().image(), driver.machine.image());
+    finish_timer_tasks(&mut driver);
+    assert_eq!(driver.subscription("s").counters.ready, MANY);
+}
+
+#[test]
+fn ending_session_is_forgotten_when_its_last_subscription_is_deleted() {
+    let limits = Limits { transitions_max: 1, ..Limits::default() };
+    let mut driver = Driver::with_limits(SHARD, limits);
+    let (session, other) = (driver.hello(1, 1), driver.hello(2, 1));
+    let config = SubscriptionConfig {
+        lease_timeout: Duration::from_millis(LEASE_MS),
+        ..SubscriptionConfig::default()
+    };
+    driver.run_ok(session, common::create_subscription("s", config));
+    (1..10).for_each(|number| drop(driver.attach(session, number, "s", 10)));
+    driver.run_leader(Op::ExpireNode { session }).0.unwrap();
+    assert!(driver.machine.next_due().is_some(), "one entry must not remove all consumers");
+    driver.run_ok(other, Op::DeleteSubscription { subscription: sub("s") });
+    assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
+}
+
+#[test]
+fn overdue_tasks_run_in_the_same_order_after_a_snapshot() {
+    let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 1, ..Limits::default() });
+    let session = driver.hello(1, 1);
+    for (name, age) in [("later", 2_000), ("sooner", 1_000)] {
+        let config =
+            TopicConfig { retention_age: Some(Duration::from_millis(age)), ..TopicConfig::default() };
+        driver.run_ok(session, create_topic(name, config));
+        (0..10).for_each(|_| drop(driver.publish(session, name, &[("a", 1)])));
+    }
+    driver.time += 10_000;
+    driver.hello(2, 1);
+    let mut loaded = driver.reloaded();
+    driver.run_leader(Op::Tick).0.unwrap();
+    let (id, tick) = driver.log.last().unwrap();
+    loaded.apply(*id, tick);
+    assert_eq!(loaded.image(), driver.machine.image());
+}
+
+#[test]
+fn deleting_a_topic_spares_interleaved_messages_of_another() {
+    let (mut driver, session) = setup();
+    driver.create_topic(session, "u");
+    driver.run_ok(session, bind("u", "s", "#"));
+    for _ in 0..INTERLEAVED {
+        let steps =
+            [driver.publish_step(session, "t", &[("a", 1)]), driver.publish_step(session, "u", &[("a", 1)])];
+        driver.apply(&steps);
+    }
+    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
+    driver.check();
+    finish_timer_tasks(&mut driver);
+    let counters = driver.subscription("s").counters;
+    assert_eq!((counters.ready, counters.purged), (INTERLEAVED, INTERLEAVED));
+}
+
+#[test]
+fn messages_are_not_delivered_while_being_purged_or_deleted() {
+    let (mut driver, session) = setup();
+    driver.create_topic(session, "u");
+    driver.run_ok(session, bind("u", "s", "a"));
+    publish_separate_runs(&mut driver, session, "u");
+    driver.run_ok(session, Op::Purge { subscription: sub("s") });
+    assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
+    driver.publish(session, "u", &[("a", 1)]);
+    let (first, effects) = driver.attach(session, 1, "s", 10);
+    let mut got = positions(&effects, first);
+    got.extend(positions(&finish_timer_tasks(&mut driver).1, first));
+    assert_eq!(got, [(MANY, 1)], "only the message published after the purge is delivered");
+    driver.settle(first, MANY, MANY, 1, Verdict::Ack);
+    driver.run_ok(session, Op::Detach { consumer: first, written: 1 });
+
+    publish_separate_runs(&mut driver, session, "u");
+    driver.publish(session, "t", &[("a", 1)]);
+    driver.run_ok(session, Op::DeleteTopic { topic: topic("u") });
+    assert!(driver.subscription("s").counters.ready > 1, "the deletion must still be in progress");
+    let (second, effects) = driver.attach(session, 2, "s", 10);
+    let mut got = positions(&effects, second);
+    got.extend(positions(&finish_timer_tasks(&mut driver).1, second));
+    assert_eq!(got, [(2 * MANY + 1, 1)], "only the message of the remaining topic is delivered");
+    driver.check();
+}
+
+#[test]
+fn large_purge_spares_messages_that_are_requeued_later() {
+    let (mut driver, session) = setup();
+    (0..3).for_each(|_| drop(driver.publish(session, "t", &[("a", 10_000)])));
+    let (consumer, _) = driver.attach(session, 1, "s", 5);
+    let (reply, _) = driver.run(session, Op::Purge { subscription: sub("s") });
+    assert!(matches!(reply, Ok(Answer::Purged { .. })));
+    finish_timer_tasks(&mut driver);
+    let counters = driver.subscription("s").counters;
+    assert_eq!((counters.ready, counters.leased, counters.purged), (0, 5, 29_995));
+    let (result, effects) = driver.settle(consumer, 0, 4, 1, Verdict::Nack);
+    assert_eq!(result.settled, 5);
+    assert_eq!(positions(&effects, consumer), (0..5).map(|p| (p, 2)).collect::<Vec<_>>());
+    driver.check();
+}
+
+#[test]
+fn one_settle_of_many_leases_settles_each_once() {
+    let (mut driver, session) = setup();
+    let [first, second] = many_leases(&mut driver, session);
+    let mut settled = 0;
+    for consumer in [first, second, first] {
+        settled += driver.settle(consumer, 0, u64::MAX, 1, Verdict::Ack).0.settled;
+    }
+    assert_eq!(settled, MANY);
+    assert_eq!(driver.machine.live_blocks(), Vec::<u64>::new());
+    driver.check();
+}
+
+#[test]
+fn large_backfill_proceeds_in_steps_and_keeps_order() {
+    let (mut driver, session) = Driver::shard();
+    let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
+    driver.run_ok(session, create_topic("t", config));
+    (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
+    let config = SubscriptionConfig::default();
+    driver.run_ok(session, common::create_subscription("s", config));
+    let (consumer, _) = driver.attach(session, 1, "s", 10_000);
+    let mut effects = driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
+    assert!(driver.subscription("s").counters.routed < MANY, "one entry must not finish the backfill");
+    // A message that is published during the backfill is routed after the older messages.
+    effects.extend(driver.publish(session, "t", &[("a", 1)]));
+    assert!(driver.subscription("s").counters.routed < MANY);
+    let (ticks, more) = finish_timer_tasks(&mut driver);
+    assert!(ticks > 0);
+    effects.extend(more);
+    assert_eq!(driver.subscription("s").counters.routed, MANY + 1);
+    let got: Vec<u64> = positions(&effects, consumer).into_iter().map(|(position, _)| position).collect();
+    assert_eq!(got, (0..10_000).collect::<Vec<_>>());
+
+    // An entry applies only as much of a scan result as its budget allows. The leader then scans again from there.
+    driver.run_ok(session, common::create_subscription("z", SubscriptionConfig::default()));
+    driver.run_ok(session, bind_from("t", "z", &["a"], Start::Offset(0)));
+    let mut steps = 0;
+    while let Some(scan) = driver.state().scan() {
+        let (reply, _) = driver.run_leader(route_by_subject(&scan, u64::MAX, |_| "a"));
+        assert_eq!(reply, Ok(Answer::Done));
+        driver.check();
+        steps += 1;
+    }
+    assert_eq!((steps, driver.subscription("z").counters.routed), (2, MANY + 1));
+}
+
+#[test]
+fn large_seek_pauses_delivery_and_then_delivers_in_order() {
+    let (mut driver, session) = Driver::shard();
+    let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
+    driver.run_ok(session, create_topic("t", config));
+    driver.run_ok(session, create_topic("letters", TopicConfig::default()));
+    let config = SubscriptionConfig {
+        max_attempts: Some(1),
+        dead_letter_topic: Some(topic("letters")),
+        ..SubscriptionConfig::default()
+    };
+    driver.run_ok(session, common::create_subscription("s", config));
+    driver.run_ok(session, bind("t", "s", "#"));
+    let consumers = [1, 2].map(|number| driver.attach(session, number, "s", 10_000).0);
+    (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
+    let [first, second] = consumers;
+    driver.settle(first, 0, 99, 1, Verdict::Ack);
+    let acked = driver.subscription("s").counters.acked;
+
+    let (reply, _) =
+        driver.run(session, Op::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Offset(10)) });
+    assert_eq!(reply, Ok(Answer::Purged { messages: MANY - acked }));
+    driver.check();
+    assert_ne!(driver.subscription("s").counters.leased, 0, "one entry must not remove all leases");
+    // The remaining leases are already revoked: settling them or detaching their consumer has no effect on the
+    // messages.
+    let held = driver.state().leases_of(second)[0];
+    assert_eq!(driver.state().still_leased(second, &held), []);
+    for verdict in [Verdict::Ack, Verdict::Reject, Verdict::Extend, Verdict::Nack] {
+        let (result, _) = driver.settle(second, 0, MANY, 1, verdict);
+        assert_eq!(result.settled, 0);
+    }
+    driver.run_ok(session, Op::Detach { consumer: first, written: u64::MAX });
+    driver.check();
+    assert_eq!(driver.reloaded().image(), driver.machine.image());
+    let (_, effects) = finish_timer_tasks(&mut driver);
+    let counters = driver.subscription("s").counters;
+    assert_eq!((counters.dead_lettered, counters.acked, counters.purged), (0, acked, MANY - acked));
+    assert_eq!((counters.routed, counters.leased), (2 * MANY - 10, 10_000));
+    let got = common::delivered(&effects, second);
+    let offsets: Vec<u64> = got.iter().flat_map(|run| run.offset..run.offset + run.count).collect();
+    assert_eq!(offsets, (10..10_010).collect::<Vec<_>>());
+}
+
+#[test]
+fn seek_and_purge_during_a_seek_leave_consistent_counters() {
+    let (mut driver, session) = setup();
+    many_leases(&mut driver, session);
+    let seek = |to| Op::Seek { subscription: sub("s"), to: SeekTo::Start(to) };
+    drop(driver.run(session, seek(Start::Offset(0))));
+    drop(driver.run(session, seek(Start::Offset(1))));
+    driver.check();
+    drop(driver.run(session, Op::Purge { subscription: sub("s") }));
+    driver.check();
+    while driver.state().has_scan() || driver.machine.next_due().is_some_and(|at| at.get() <= driver.time) {
+        finish_timer_tasks(&mut driver);
+        if let Some(scan) = driver.state().scan() {
+            drop(driver.run_leader(route_by_subject(
+                &scan,
+                5_000,
+                |offset| if offset % 2 == 0 { "a" } else { "b" },
+            )));
+            driver.check();
+        }
+    }
+    let counters = driver.subscription("s").counters;
+    assert_eq!(counters.purged + counters.leased + counters.ready, counters.routed);
+    assert_eq!(counters.leased, MANY - 1, "all messages from the second seek's offset on are leased");
+}
+
+#[test]
+fn mark_over_budget_falls_back_to_the_oldest_retained_offset() {
+    let (mut driver, session) = setup();
+    let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
+    driver.run_ok(session, create_topic("u", config));
+    driver.publish(session, "u", &[("a", 7)]);
+    driver.run_ok(session, bind("u", "s", "#"));
+    let mark = |name: &str| Op::Mark { subscription: sub("s"), mark: common::mark(name) };
+    let marked = |driver: &Driver| {
+        let marks = driver.subscription("s").marks;
+        marks
+            .iter()
+            .map(|mark| mark.offsets.iter().map(|(_, offset)| *offset).collect::<Vec<_>>())
+            .collect::<Vec<_>>()
+    };
+    driver.run_ok(session, mark("a"));
+    publish_separate_runs(&mut driver, session, "t");
+    driver.run_ok(session, mark("b"));
+    assert_eq!(marked(&driver), [[0, 7], [0, 0]], "mark b must fall back to the oldest offset of u");
+    for number in 0..98 {
+        driver.run_ok(session, mark(&format!("m{number}")));
+    }
+    let (reply, _) = driver.run(session, mark("one-more"));
+    assert_eq!(reply.map_err(|refusal| refusal.reason()), Err(quorate_types::Reason::LimitReached));
+    driver.run_ok(session, mark("b"));
+    driver.check();
+}
+
+/// Applies a large purge of `s` and, in the same entry, marks a subscription that has acked two of three messages.
+/// Returns the offset of the mark.
+fn mark_during_purge() -> u64 {
+    let (mut driver, session) = setup();
+    publish_separate_runs(&mut driver, session, "t");
+    let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
+    driver.run_ok(session, create_topic("u", config));
+    driver.subscribe(session, "v", "u", "#");
+    driver.publish(session, "u", &[("a", 3)]);
+    let (consumer, _) = driver.attach(session, 1, "v", 2);
+    driver.settle(consumer, 0, 1, 1, Verdict::Ack);
+    let mark = Op::Mark { subscription: sub("v"), mark: common::mark("m") };
+    let steps = [Op::Purge { subscription: sub("s") }, mark].map(|op| driver.step(session, op));
+    driver.apply(&steps);
+    driver.check();
+    assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
+    driver.subscription("v").marks[0].offsets[0].1
+}
+
+#[test]
+fn purge_in_the_same_entry_does_not_affect_a_mark() {
+    assert_eq!(mark_during_purge(), 2);
+}
+
+/// Applies a large purge of `s` and, in the same entry, makes subscription `one` overflow twice: by a publish, and by a
+/// dead letter of subscription `two`.
+///
+/// The dead letters of `one` stay in it, because its dead-letter topic would not store them. Returns the number of its
+/// dead letters and of its dropped messages.
+fn overflow_during_purge() -> (u64, u64) {
+    let (mut driver, session) = setup();
+    publish_separate_runs(&mut driver, session, "t");
+    ["a", "b", "c", "d"].iter().for_each(|name| driver.create_topic(session, name));
+    for (name, from, dead) in [("one", &["a", "b"][..], "d"), ("two", &["c"], "b")] {
+        let backlog =
+            BacklogLimit { messages_max: Some(1), bytes_max: None, when_full: WhenFull::DeadLetterOldest };
+        let dead_letter_topic = Some(topic(dead));
+        let config = SubscriptionConfig { backlog, dead_letter_topic, ..SubscriptionConfig::default() };
+        driver.run_ok(session, common::create_subscription(name, config));
+        from.iter().for_each(|from| drop(driver.run_ok(session, bind(from, name, "#"))));
+    }
+    ["a", "c"].iter().for_each(|to| drop(driver.publish(session, to, &[("a", 1)])));
+    let steps = [
+        driver.step(session, Op::Purge { subscription: sub("s") }),
+        driver.publish_step(session, "a", &[("a", 1)]),
+        driver.publish_step(session, "c", &[("a", 1)]),
+    ];
+    driver.apply(&steps);
+    driver.check();
+    assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
+    let counters = driver.subscription("one").counters;
+    (counters.dead, counters.dropped)
+}
+
+#[test]
+fn purge_in_the_same_entry_does_not_prevent_dead_lettering() {
+    assert_eq!(overflow_during_purge(), (2, 0));
+}
+
+/// Creates a subscription that dead-letters its oldest messages to `dead` when it is full, and fills it with `MANY`
+/// messages from topic `from`.
+fn create_full_subscription(driver: &mut Driver, session: SessionId, name: &str, from: &str, dead: &str) {
+    let backlog =
+        BacklogLimit { messages_max: Some(MANY), bytes_max: None, when_full: WhenFull::DeadLetterOldest };
+    let config =
+        SubscriptionConfig { backlog, dead_letter_topic: Some(topic(dead)), ..SubscriptionConfig::default() };
+    driver.run_ok(session, common::create_subscription(name, config));
+    driver.run_ok(session, bind(from, name, "#"));
+    // Different TTLs keep the messages from forming one run.
+    (0..MANY).for_each(|n| {
+        let options = MessageOptions { ttl_ms: 1_000_000 + n, ..MessageOptions::default() };
+        let step = driver.publish_with_step(session, from, &[("a", 1, options)]);
+        drop(driver.run_step(&step));
+    });
+}
+
+#[test]
+fn dead_letter_cycle_of_full_subscriptions_does_bounded_work() {
+    let (mut driver, session) = Driver::shard();
+    ["a", "b"].iter().for_each(|name| driver.create_topic(session, name));
+    create_full_subscription(&mut driver, session, "one", "a", "b");
+    create_full_subscription(&mut driver, session, "two", "b", "a");
+    // The first dead letter of each subscription does not count.
+    let max = u64::from(Limits::default().transitions_max) + 2;
+    for _ in 0..MANY {
+        let before = ["one", "two"].map(|name| driver.subscription(name).counters);
+        driver.publish(session, "a", &[("b", 1)]);
+        let after = ["one", "two"].map(|name| driver.subscription(name).counters);
+        let moved: u64 = (0..2).map(|i| after[i].dead_lettered - before[i].dead_lettered).sum();
+        let dropped: u64 = (0..2).map(|i| after[i].dropped - before[i].dropped).sum();
+        assert!(moved <= max && dropped <= 2, "one publish moved {moved} and dropped {dropped}");
+        assert!(after.iter().all(|ledger| ledger.ready == MANY));
+        if moved <= 1 {
+            break;
+        }
+    }
+    driver.check();
+    let ledgers = ["one", "two"].map(|name| driver.subscription(name).counters);
+    // The original messages have moved to the other subscription. Overflow beyond an entry's budget was dropped.
+    assert!(ledgers.iter().all(|counters| counters.dead_lettered + 10 > MANY), "{ledgers:?}");
+}
+
+#[test]
+fn backfill_with_a_backlog_limit_drops_the_oldest_in_steps() {
+    let (mut driver, session) = Driver::shard();
+    let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
+    driver.run_ok(session, create_topic("t", config));
+    (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 3)])));
+    let backlog = BacklogLimit { messages_max: Some(5), bytes_max: None, when_full: WhenFull::DropOldest };
+    let config = SubscriptionConfig { backlog, ..SubscriptionConfig::default() };
+    driver.run_ok(session, common::create_subscription("s", config));
+    driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
+    let mut before = driver.subscription("s").counters.routed;
+    while !driver.subscription("s").backfills.is_empty() {
+        drop(driver.run_leader(Op::Tick));
+        let counters = driver.subscription("s").counters;
+        // Each routed message can evict another, so the entry's budget also limits how many messages it routes.
+        let routed = counters.routed - before;
+        assert!(routed <= u64::from(Limits::default().transitions_max) + 3, "an entry routed {routed}");
+        assert_eq!((counters.ready, counters.dropped), (5, counters.routed - 5));
+        before = counters.routed;
+    }
+    assert_eq!(before, 3 * MANY);
+    driver.check();
+}

@@ -1,0 +1,252 @@
+//! Tests of restoring a backup: which operations a shard and the system group refuse during a restore, and what happens
+//! to an aborted restore.
+//!
+//! A shard is restored in numbered steps. A token identifies the restore that a step belongs to.
+
+use crate::common::{self, Driver, SHARD, Step};
+use bytes::Bytes;
+use quorate_machine::{
+    Answer, EncodedRow, Envelope, KeyHash, NamespaceRestore, Op, Origin, Reply, Restore, RestoreError,
+    RestoreStep, RestoreToken, ShardBackup,
+};
+use quorate_types::{NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
+use std::time::Duration;
+
+const TOKEN: RestoreToken = [1; 16];
+const OTHER: RestoreToken = [2; 16];
+
+fn step(target: &mut Driver, token: RestoreToken, number: u64, step: RestoreStep) -> Reply {
+    let op = Op::Restore(Box::new(Restore { token, number, step }));
+    target.run_leader(op).0
+}
+
+fn reason(reply: Reply) -> Reason {
+    reply.unwrap_err().reason()
+}
+
+/// Backs up a shard with a topic, a subscription with two messages, and a producer. Also returns the block of each log
+/// entry.
+fn make_backup() -> (ShardBackup, Vec<Bytes>) {
+    let (mut driver, session) = Driver::shard();
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "#");
+    driver.publish(session, "t", &[("a", 2)]);
+    let producer = ProducerName::parse("p").unwrap();
+    let open =
+        Op::OpenProducer { producer, instance: None, timeout: Duration::from_secs(60), owner: KeyHash::NONE };
+    driver.run_leader(open).0.unwrap();
+    let blocks = driver.log.iter().map(|(_, batch)| batch.block.clone()).collect();
+    (driver.machine.into_backup().unwrap(), blocks)
+}
+
+#[test]
+fn restoring_shard_accepts_only_its_restore_steps_in_order() {
+    let (backup, _) = make_backup();
+    let mut target = Driver::new(SHARD);
+    let session = target.hello(1, 1);
+    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.head.clone())).unwrap();
+    let create = common::create_topic("other", quorate_machine::TopicConfig::default());
+    assert_eq!(reason(target.run(session, create).0), Reason::NamespaceRestoring);
+    assert_eq!(reason(target.run_leader(Op::CloseShard { revision: 9 }).0), Reason::NamespaceRestoring);
+    assert_eq!(reason(step(&mut target, OTHER, 1, RestoreStep::End)), Reason::InvalidArgument);
+    assert_eq!(reason(step(&mut target, TOKEN, 2, RestoreStep::End)), Reason::InvalidArgument);
+    assert_eq!(reason(step(&mut target, TOKEN, 1, RestoreStep::Begin(backup.head))), Reason::InvalidArgument);
+    assert!(target.machine.clone().into_backup().is_none(), "a partly restored shard has no backup");
+    // Node restarts and timer tasks do not disturb the restore.
+    target.hello(1, 2);
+    target.advance(3_600_000);
+    let taken = step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows)).unwrap();
+    assert!(matches!(taken, Answer::Restored { next: 2, .. }));
+    target.check();
+}
+
+#[test]
+fn inconsistent_rows_abort_the_restore() {
+    let (backup, _) = make_backup();
+    let mut target = Driver::new(SHARD);
+    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.head)).unwrap();
+    // Restore a subscription without the rows of its messages, so that its counters contradict its pages.
+    let subscriptions: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 7).collect();
+    step(&mut target, TOKEN, 1, RestoreStep::Rows(subscriptions.clone())).unwrap();
+    assert_eq!(reason(step(&mut target, TOKEN, 2, RestoreStep::End)), Reason::InvalidArgument);
+    assert_eq!(
+        reason(step(&mut target, TOKEN, 2, RestoreStep::Rows(subscriptions))),
+        Reason::InvalidArgument
+    );
+    assert_eq!(target.state().restored_hash(&TOKEN), None);
+    target.check();
+}
+
+#[test]
+fn restore_cannot_be_completed_after_a_step_failed_midway() {
+    let (backup, _) = make_backup();
+    let mut target = Driver::new(SHARD);
+    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.head)).unwrap();
+    // The topic's row is loaded before the unknown row is refused. A shard with only that topic would be consistent.
+    let mut rows: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 4).collect();
+    rows.push(EncodedRow { key: vec![99], value: vec![1] });
+    assert_eq!(reason(step(&mut target, TOKEN, 1, RestoreStep::Rows(rows))), Reason::InvalidArgument);
+    target.machine = target.reloaded();
+    assert_eq!(reason(step(&mut target, TOKEN, 1, RestoreStep::End)), Reason::InvalidArgument);
+    assert_eq!(target.state().restored_hash(&TOKEN), None);
+}
+
+#[test]
+fn backup_with_huge_counters_is_refused() {
+    let (backup, _) = make_backup();
+    for which in 0..4 {
+        let mut head = backup.head.clone();
+        match which {
+            0 => head.last_topic = u64::MAX,
+            1 => head.last_subscription = u64::MAX,
+            2 => head.last_binding = u64::MAX,
+            _ => head.now = quorate_types::Millis::new(u64::MAX),
+        }
+        let refused = step(&mut Driver::new(SHARD), TOKEN, 0, RestoreStep::Begin(head)).unwrap_err();
+        assert_eq!(refused.reason(), Reason::InvalidArgument);
+        assert_eq!(refused, RestoreError::CounterTooLarge.into());
+    }
+}
+
+#[test]
+fn duplicate_and_invalid_rows_are_refused() {
+    let (backup, blocks) = make_backup();
+    // A refused step ends the restore, so each case needs its own shard.
+    let with_rows = || {
+        let mut target = Driver::new(SHARD);
+        step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.head.clone())).unwrap();
+        step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows.clone())).unwrap();
+        target
+    };
+    let duplicates = RestoreStep::Rows(backup.rows.clone());
+    assert_eq!(reason(step(&mut with_rows(), TOKEN, 2, duplicates)), Reason::InvalidArgument);
+    let row = |key: &[u8], value: &[u8]| EncodedRow { key: key.to_vec(), value: value.to_vec() };
+    // The row with the time and the hash chain, a row of an unknown kind, and a producer with an unannounced number.
+    for wrong in [row(&[0], &[1]), row(&[99], &[1]), row(&[2, 0, 0, 0, 0, 0, 0, 0, 9], &[1])] {
+        assert_eq!(
+            reason(step(&mut with_rows(), TOKEN, 2, RestoreStep::Rows(vec![wrong]))),
+            Reason::InvalidArgument
+        );
+    }
+    // A block that extends beyond the fragment of its step.
+    let mut target = with_rows();
+    let entry = backup.entries.into_iter().next().unwrap();
+    let block = blocks[usize::try_from(entry.index()).unwrap()].clone();
+    let cut = entry.extract(&block).unwrap().remove(0);
+    let short = quorate_machine::RestoreEntry { rows: cut.rows, fragment_bytes: 3 };
+    let op =
+        Op::Restore(Box::new(Restore { token: TOKEN, number: 2, step: RestoreStep::Blocks(vec![short]) }));
+    let fragment = block.slice(..3);
+    let replies =
+        target.apply(&[Step { envelope: Envelope { origin: Origin::Leader, op }, fragment }]).replies;
+    assert_eq!(replies[0].as_ref().unwrap_err().reason(), Reason::InvalidArgument);
+}
+
+#[test]
+fn restore_into_a_used_or_different_shard_is_refused() {
+    let (backup, _) = make_backup();
+    let mut used = Driver::new(SHARD);
+    let session = used.hello(1, 1);
+    used.create_topic(session, "mine");
+    assert_eq!(
+        reason(step(&mut used, TOKEN, 0, RestoreStep::Begin(backup.head.clone()))),
+        Reason::InvalidArgument
+    );
+    let shards = quorate_types::Shards::new(2).unwrap();
+    let other_shard = ShardPlace { shard: 1, shards };
+    let mut target = Driver::new(SHARD);
+    let head = quorate_machine::ShardHeader { place: other_shard, ..backup.head };
+    assert_eq!(reason(step(&mut target, TOKEN, 0, RestoreStep::Begin(head))), Reason::InvalidArgument);
+}
+
+fn name(name: &str) -> NamespaceName {
+    NamespaceName::parse(name).unwrap()
+}
+
+fn begin(
+    system: &mut Driver,
+    namespace: &str,
+    token: RestoreToken,
+    emptied: Option<(NamespaceId, u64)>,
+) -> Reply {
+    begin_with(system, namespace, 2 - u32::from(namespace == NamespaceName::DEFAULT), token, emptied)
+}
+
+fn begin_with(
+    system: &mut Driver,
+    namespace: &str,
+    shards: u32,
+    token: RestoreToken,
+    replaces: Option<(NamespaceId, u64)>,
+) -> Reply {
+    run_restore(system, NamespaceRestore::Begin { namespace: name(namespace), shards, token, replaces })
+}
+
+fn run_restore(system: &mut Driver, restore: NamespaceRestore) -> Reply {
+    let reply = system.run_leader(Op::RestoreNamespace(Box::new(restore))).0;
+    system.check();
+    reply
+}
+
+#[test]
+fn namespace_is_closed_until_its_restore_opens_it() {
+    let mut system = Driver::formed_cluster(1);
+    let Answer::NamespaceCreated { id, .. } = begin(&mut system, "shop", TOKEN, None).unwrap() else {
+        panic!()
+    };
+    let is_restoring = |system: &Driver| system.machine.system().unwrap().is_restoring(id);
+    assert!(is_restoring(&system));
+    assert_eq!(begin(&mut system, "shop", TOKEN, None).map(drop), Ok(()), "a retry must succeed");
+    assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::NamespaceRestoring);
+    let create = Op::CreateNamespace { namespace: name("shop"), shards: 2 };
+    assert_eq!(reason(system.run_leader(create).0), Reason::NamespaceRestoring);
+    let delete = Op::DeleteNamespace { namespace: name("shop"), id, revision: 1 };
+    assert_eq!(reason(system.run_leader(delete).0), Reason::NamespaceRestoring);
+    assert_eq!(
+        reason(run_restore(&mut system, NamespaceRestore::Open { id, token: OTHER })),
+        Reason::NamespaceRestoring
+    );
+    run_restore(&mut system, NamespaceRestore::Open { id, token: TOKEN }).unwrap();
+    assert!(!is_restoring(&system));
+    run_restore(&mut system, NamespaceRestore::Open { id, token: TOKEN }).unwrap();
+    assert_eq!(reason(run_restore(&mut system, NamespaceRestore::Abort { id })), Reason::NamespaceChanged);
+    assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::NamespaceExists);
+}
+
+#[test]
+fn aborted_restore_removes_the_namespace() {
+    let mut system = Driver::formed_cluster(1);
+    let Answer::NamespaceCreated { id, .. } = begin(&mut system, "shop", TOKEN, None).unwrap() else {
+        panic!()
+    };
+    run_restore(&mut system, NamespaceRestore::Abort { id }).unwrap();
+    run_restore(&mut system, NamespaceRestore::Abort { id }).unwrap();
+    assert_eq!(system.machine.system().unwrap().namespace(&name("shop")), None);
+    assert_eq!(
+        reason(run_restore(&mut system, NamespaceRestore::Open { id, token: TOKEN })),
+        Reason::NamespaceNotFound
+    );
+    begin(&mut system, "shop", OTHER, None).unwrap();
+}
+
+#[test]
+fn default_namespace_is_restored_only_when_empty_and_is_recreated_on_abort() {
+    let mut system = Driver::formed_cluster(1);
+    let default_namespace =
+        |system: &Driver| system.machine.system().unwrap().namespace(&name("default")).unwrap();
+    let before = default_namespace(&system);
+    assert_eq!(reason(begin(&mut system, "default", TOKEN, None)), Reason::NamespaceExists);
+    // A client creates the namespace again after its shards were closed, which raises its revision.
+    system.run_leader(Op::CreateNamespace { namespace: name("default"), shards: 1 }).0.unwrap();
+    let stale = Some((before.id, before.revision));
+    assert_eq!(reason(begin(&mut system, "default", TOKEN, stale)), Reason::NamespaceExists);
+    let closed = default_namespace(&system);
+    let closed_now = Some((closed.id, closed.revision));
+    assert_eq!(reason(begin_with(&mut system, "default", 2, TOKEN, closed_now)), Reason::InvalidArgument);
+    begin(&mut system, "default", TOKEN, closed_now).unwrap();
+    let restored = default_namespace(&system);
+    assert!(restored.id != closed.id && system.machine.system().unwrap().is_restoring(restored.id));
+    run_restore(&mut system, NamespaceRestore::Abort { id: restored.id }).unwrap();
+    let recreated = default_namespace(&system);
+    assert!(recreated.id != restored.id && !system.machine.system().unwrap().is_restoring(recreated.id));
+}

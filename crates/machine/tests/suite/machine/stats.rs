@@ -1,0 +1,69 @@
+//! Tests that a shard's stats agree with its views, and list no more topics and subscriptions than requested.
+
+use crate::common::{Driver, bind, create_subscription, sub, topic};
+use quorate_machine::{BacklogLimit, Op, SubscriptionConfig, SubscriptionStats, TopicStats};
+
+fn setup() -> Driver {
+    let (mut driver, session) = Driver::shard();
+    for name in ["z", "m", "a"] {
+        driver.create_topic(session, name);
+    }
+    let limit = BacklogLimit { bytes_max: Some(1 << 20), ..BacklogLimit::default() };
+    let config = SubscriptionConfig { backlog: limit, ..SubscriptionConfig::default() };
+    driver.run_ok(session, create_subscription("weighs", config));
+    driver.run_ok(session, bind("z", "weighs", "a"));
+    driver.subscribe(session, "plain", "z", "#");
+    driver.run_ok(session, bind("m", "plain", "#"));
+    driver.publish(session, "z", &[("a", 3), ("b", 2)]);
+    driver.time += 100;
+    driver.publish(session, "m", &[("a", 1)]);
+    driver.attach(session, 1, "plain", 4);
+    driver.run_ok(session, Op::DeleteTopic { topic: topic("a") });
+    driver
+}
+
+#[test]
+fn stats_agree_with_views() {
+    let driver = setup();
+    let stats = driver.state().stats(10, 10);
+    assert_eq!((stats.topics_total, stats.subscriptions_total), (2, 2));
+    let topic_stats = |name: &str| {
+        let view = driver.topic_view(name);
+        TopicStats {
+            name: topic(name),
+            published: view.next_offset,
+            messages: view.messages,
+            bytes: view.bytes,
+            unrouted: view.unrouted,
+            compacted: None,
+            message_ids: 0,
+        }
+    };
+    // Topics are listed in order of creation.
+    assert_eq!(stats.topics, [topic_stats("z"), topic_stats("m")]);
+    assert_eq!(stats.topics[0].published, 5);
+    let subscription_stats = |name: &str| {
+        let view = driver.subscription(name);
+        SubscriptionStats {
+            name: sub(name),
+            consumers: view.consumers as usize,
+            counters: view.counters,
+            backlog_bytes: view.backlog_bytes,
+            oldest_stored: view.oldest_stored,
+            dead_letters: view.dead_letters,
+        }
+    };
+    assert_eq!(stats.subscriptions, [subscription_stats("weighs"), subscription_stats("plain")]);
+    assert_eq!((stats.unsettled, stats.consumers, stats.violations), (9, 1, 0));
+    assert!(stats.subscriptions[0].backlog_bytes.is_some_and(|bytes| bytes > 0));
+    assert_eq!(stats.live_blocks, driver.state().stats(0, 0).live_blocks);
+}
+
+#[test]
+fn truncated_stats_still_have_complete_totals() {
+    let driver = setup();
+    let stats = driver.state().stats(1, 1);
+    assert_eq!((stats.topics.len(), stats.topics_total), (1, 2));
+    assert_eq!((stats.subscriptions.len(), stats.subscriptions_total), (1, 2));
+    assert_eq!((stats.topics[0].name.as_str(), stats.unsettled), ("z", 9));
+}

@@ -1,0 +1,364 @@
+//! Tests of the limits that keep one client from delaying or starving others: the work per request and per entry,
+//! counted in *steps*, and the sessions, producers and cached replies per owner.
+
+use crate::common::{
+    self, Driver, SHARD, Step, bind, bind_from, create_subscription, opened_session, reason,
+};
+use quorate_machine::{
+    Answer, BacklogLimit, CommitSettle, KeyHash, MessageOptions, Op, Settlement, Start, SubscriptionConfig,
+    Verdict, WhenFull,
+};
+use quorate_types::{ConsumerId, Limits, Reason, SessionId};
+use std::time::Duration;
+
+/// Creates subscriptions of topic `t`, each with `filters` distinct filters.
+fn bind_many(driver: &mut Driver, session: SessionId, subscriptions: usize, filters: usize) {
+    for number in 0..subscriptions {
+        let name = format!("s{number}");
+        driver.run_ok(session, create_subscription(&name, SubscriptionConfig::default()));
+        let filters: Vec<String> = (0..filters).map(|filter| format!("*.{number}.x{filter}")).collect();
+        let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
+        driver.run_ok(session, bind_from("t", &name, &filters, Start::Latest));
+    }
+}
+
+fn steps_of_one_message(subscriptions: usize, filters: usize) -> u64 {
+    let (mut driver, session) = Driver::shard();
+    driver.create_topic(session, "t");
+    bind_many(&mut driver, session, subscriptions, filters);
+    let step = driver.publish_step(session, "t", &[("a.0.x0", 1)]);
+    let steps = driver.machine.steps_of(&step.envelope.op);
+    let (reply, _) = driver.run_step(&step);
+    assert!(matches!(reply, Ok(Answer::Published { routed: 1, .. })), "{reply:?}");
+    steps
+}
+
+#[test]
+fn publish_cost_depends_on_matches_not_on_bindings() {
+    let (one, many) = (steps_of_one_message(1, 1), steps_of_one_message(100, 100));
+    assert!(many <= 2 * one, "{one} steps with one binding, {many} with 10,000");
+}
+
+/// Creates a topic `t` with ten subscriptions that select every other message of [`alternating_runs`].
+fn setup_with_step_limit(steps_max: u32) -> (Driver, SessionId) {
+    let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
+    let session = driver.hello(1, 1);
+    driver.create_topic(session, "t");
+    (0..10).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "a"));
+    (driver, session)
+}
+
+fn alternating_runs(pairs: usize) -> Vec<(&'static str, u32)> {
+    (0..pairs).flat_map(|_| [("a", 1), ("b", 1)]).collect()
+}
+
+#[test]
+fn publish_over_the_step_limit_is_refused_and_stores_nothing() {
+    let (mut driver, session) = setup_with_step_limit(2_000);
+    let (reply, _) = driver.try_publish(session, "t", &alternating_runs(50));
+    assert_eq!(reason(&reply), Some(Reason::LimitReached));
+    assert_eq!(driver.topic_view("t").next_offset, 0);
+    let (reply, _) = driver.try_publish(session, "t", &alternating_runs(10));
+    assert!(matches!(reply, Ok(Answer::Published { count: 20, routed: 10, .. })), "{reply:?}");
+    // All publishes of a multi-topic request or a commit share one budget.
+    let parts: Vec<(&str, Vec<(&str, u32)>)> = (0..3).map(|_| ("t", alternating_runs(10))).collect();
+    let step = driver.publish_each_step(session, &parts);
+    let Ok(Answer::PublishedEach { outcomes, .. }) = driver.run_step(&step).0 else { panic!("refused") };
+    assert_eq!(outcomes.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, false]);
+    let step = driver.commit_step(session, Vec::new(), &parts);
+    assert_eq!(reason(&driver.run_step(&step).0), Some(Reason::LimitReached));
+    assert_eq!(driver.topic_view("t").next_offset, 40);
+    driver.check();
+}
+
+#[test]
+fn eviction_beyond_the_entry_budget_continues_in_ticks() {
+    let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 2_000, ..Limits::default() });
+    let session = driver.hello(1, 1);
+    driver.create_topic(session, "t");
+    let backlog = BacklogLimit { messages_max: Some(100), bytes_max: None, when_full: WhenFull::DropOldest };
+    let names: Vec<String> = (0..10).map(|number| format!("s{number}")).collect();
+    for name in &names {
+        let config = SubscriptionConfig { backlog, ..SubscriptionConfig::default() };
+        driver.run_ok(session, create_subscription(name, config));
+        driver.run_ok(session, bind_from("t", name, &["#"], Start::Latest));
+    }
+    for _ in 0..100 {
+        driver.publish(session, "t", &[("a", 1)]);
+    }
+    let dropped =
+        |driver: &Driver| names.iter().map(|name| driver.subscription(name).counters.dropped).sum::<u64>();
+
+    // This publish displaces 100 blocks from each subscription.
+    driver.publish(session, "t", &[("a", 100)]);
+    assert_eq!(dropped(&driver), 200);
+    assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
+
+    driver.advance(0);
+    assert_eq!(dropped(&driver), 1_000);
+    driver.check();
+}
+
+#[test]
+fn operations_beyond_the_entry_budget_succeed_on_retry() {
+    let (mut driver, session) = setup_with_step_limit(2_000);
+    let steps: Vec<Step> = (0..5).map(|_| driver.publish_step(session, "t", &alternating_runs(10))).collect();
+    let mut remaining = &steps[..];
+    let mut entries = 0;
+    while !remaining.is_empty() {
+        let replies = driver.apply(remaining).replies;
+        let done = replies.iter().take_while(|reply| reply.is_ok()).count();
+        assert!(done > 0, "the first operation of an entry must always be applied");
+        if let Some(next) = replies.get(done) {
+            assert_eq!(reason(next), Some(Reason::Overloaded));
+        }
+        assert!(replies[done..].iter().all(|reply| {
+            reply.as_ref().is_err_and(|refusal| refusal.reason().kind() == quorate_types::Kind::Retryable)
+        }));
+        remaining = &remaining[done..];
+        entries += 1;
+    }
+    assert_eq!(driver.topic_view("t").next_offset, 100);
+    assert!(entries > 1, "one entry applied all operations");
+    driver.check();
+}
+
+#[test]
+fn entry_capacity_depends_on_matching_bindings() {
+    let (mut driver, session) = setup_with_step_limit(1_000_000);
+    let [matching, unmatched] = ["a", "b"].map(|subject| driver.publish_step(session, "t", &[(subject, 1)]));
+    let within =
+        |step: &Step, steps_max| driver.machine.operations_within(&[&step.envelope.op; 10], steps_max);
+    let steps = driver.machine.steps_of(&matching.envelope.op);
+    assert_eq!([0, 3 * steps - 1, 3 * steps, 100 * steps].map(|max| within(&matching, max)), [1, 2, 3, 10]);
+    assert_eq!(within(&unmatched, 3 * steps), 10);
+}
+
+#[test]
+fn the_estimate_of_a_request_stops_when_its_budget_is_used_up() {
+    let (mut driver, session) = setup_with_step_limit(2_000);
+    let parts: Vec<(&str, Vec<(&str, u32)>)> = (0..20).map(|_| ("t", alternating_runs(50))).collect();
+    let step = driver.publish_each_step(session, &parts);
+    assert_eq!(driver.machine.steps_of(&step.envelope.op), 2_000);
+}
+
+/// A consumer of subscription `s` with 100 leases. The subscription's dead-letter topic has 20 subscriptions.
+fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
+    let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
+    let session = driver.hello(1, 1);
+    driver.create_topic(session, "t");
+    driver.create_topic(session, "failed");
+    (0..20).for_each(|number| driver.subscribe(session, &format!("f{number}"), "failed", "#"));
+    let config =
+        SubscriptionConfig { dead_letter_topic: Some(common::topic("failed")), ..Default::default() };
+    driver.run_ok(session, create_subscription("s", config));
+    driver.run_ok(session, bind("t", "s", "a"));
+    let consumer = ConsumerId { session, number: 1 };
+    let (subscription, identity) = (common::sub("s"), common::identity(1, 1));
+    driver.run_ok(session, Op::Attach { consumer, subscription, credit: 100, priority: 0, identity });
+    driver.publish(session, "t", &alternating_runs(100));
+    (driver, consumer)
+}
+
+/// A settle and a commit that each end all leases of [`consumer_with_dead_letter_topic`].
+fn end_all_leases(consumer: ConsumerId, verdict: Verdict) -> [Op; 2] {
+    let settlements = vec![Settlement { first: 0, last: 99, attempt: 1, verdict }];
+    let token = common::identity(1, 1).unwrap().token;
+    let settle =
+        CommitSettle { subscription: common::sub("s"), token, epoch: 0, settlements: settlements.clone() };
+    [Op::Settle { consumer, settlements }, common::commit(vec![settle], std::iter::empty()).0]
+}
+
+#[test]
+fn a_commit_is_estimated_by_the_leases_that_it_reaches() {
+    let (driver, consumer) = consumer_with_dead_letter_topic(1_000_000);
+    let [settle, commit] = end_all_leases(consumer, Verdict::Ack).map(|op| driver.machine.steps_of(&op));
+    assert!(settle > 1_000, "{settle}");
+    assert_eq!(commit, settle);
+}
+
+#[test]
+fn a_reject_is_estimated_with_the_routing_of_its_dead_letters() {
+    let (driver, consumer) = consumer_with_dead_letter_topic(1_000_000);
+    for op in end_all_leases(consumer, Verdict::Reject) {
+        let steps = driver.machine.steps_of(&op);
+        assert!(steps > 100 * 20 * 10, "{steps}");
+    }
+}
+
+#[test]
+fn dead_letters_beyond_the_budget_of_a_request_stay_in_their_subscription() {
+    for request in 0..2 {
+        let (mut driver, consumer) = consumer_with_dead_letter_topic(5_000);
+        let op = end_all_leases(consumer, Verdict::Reject)[request].clone();
+        driver.run(consumer.session, op).0.unwrap();
+        let counters = driver.subscription("s").counters;
+        assert!((1..25).contains(&counters.dead_lettered), "{counters:?}");
+        assert_eq!(counters.dead_lettered + counters.dead, 100);
+        assert_eq!(driver.topic_view("failed").next_offset, counters.dead_lettered);
+        driver.check();
+    }
+}
+
+/// The shortest of 20 times for applying a step, because other programs may interrupt the test.
+#[allow(clippy::disallowed_methods, reason = "the test measures work that steps do not count")]
+fn apply_time(driver: &mut Driver, step: impl Fn(&mut Driver) -> Step) -> Duration {
+    let measure = |_| {
+        let step = step(driver);
+        let started = std::time::Instant::now();
+        driver.run_step(&step).0.unwrap();
+        started.elapsed()
+    };
+    (0..20).map(measure).min().unwrap()
+}
+
+#[test]
+fn checking_that_a_commit_stores_its_messages_does_not_compare_each_binding() {
+    let (mut driver, session) = Driver::shard();
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "z.*");
+    let filters: Vec<String> = (0..999).map(|number| format!("*.x{number}{{all:k=v}}")).collect();
+    let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
+    driver.run_ok(session, bind_from("t", "s", &filters, Start::Latest));
+    let subjects: Vec<String> = (0..5_000).map(|number| format!("z.{number}")).collect();
+    let parts = [("t", subjects.iter().map(|subject| (subject.as_str(), 1)).collect())];
+    let [unchecked, checked] = [false, true].map(|must_store| {
+        apply_time(&mut driver, |driver| {
+            let mut step = driver.commit_step(session, Vec::new(), &parts);
+            let Op::Commit(commit) = &mut step.envelope.op else { panic!("not a commit") };
+            commit.must_store = must_store;
+            step
+        })
+    });
+    assert!(checked < 5 * unchecked, "{checked:?} with the check, {unchecked:?} without");
+}
+
+#[test]
+fn keys_add_no_work_in_subscriptions_that_ignore_keys() {
+    let (mut driver, session) = Driver::shard();
+    driver.create_topic(session, "t");
+    (0..500).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "#"));
+    let keyed =
+        |number: u32| MessageOptions { key: KeyHash::of(&number.to_le_bytes()), ..Default::default() };
+    let [one_key, many_keys] = [1, 2_000].map(|keys| {
+        let runs: Vec<_> = (0..keys).map(|number| ("a", 2_000 / keys, keyed(number))).collect();
+        apply_time(&mut driver, |driver| driver.publish_with_step(session, "t", &runs))
+    });
+    assert!(many_keys < 5 * one_key, "{many_keys:?} with 2,000 keys, {one_key:?} with one");
+}
+
+/// Attaches a consumer that holds 10,000 separate leases.
+fn consumer_with_many_leases(driver: &mut Driver, session: SessionId) -> ConsumerId {
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "a");
+    let (consumer, _) = driver.attach(session, 1, "s", 10_000);
+    (0..2).for_each(|_| drop(driver.publish(session, "t", &alternating_runs(5_000))));
+    assert_eq!(driver.state().leases_of(consumer).len(), 10_000);
+    consumer
+}
+
+#[test]
+fn settle_that_covers_too_many_leases_is_refused() {
+    let (mut driver, session) = Driver::shard();
+    let consumer = consumer_with_many_leases(&mut driver, session);
+    let all = Settlement { first: 0, last: u64::MAX, attempt: 1, verdict: Verdict::Extend };
+    let (reply, _) = driver.run(session, Op::Settle { consumer, settlements: vec![all; 9] });
+    assert_eq!(reason(&reply), Some(Reason::LimitReached));
+    let (reply, _) = driver.run(session, Op::Settle { consumer, settlements: vec![all] });
+    let Ok(Answer::Settled { results }) = reply else { panic!("{reply:?}") };
+    assert_eq!(results[0].settled, 10_000);
+}
+
+#[test]
+fn second_extension_at_the_same_time_changes_no_lease() {
+    let (mut driver, session) = Driver::shard();
+    let consumer = consumer_with_many_leases(&mut driver, session);
+    let extend = |driver: &mut Driver| {
+        driver.machine.take_changes();
+        let (result, _) = driver.settle(consumer, 5, 8, 1, Verdict::Extend);
+        assert_eq!((result.settled, result.stale), (4, 0));
+        driver.machine.changed_rows()
+    };
+    driver.time += 10;
+    let (first, second) = (extend(&mut driver), extend(&mut driver));
+    assert!(second < first, "{first} rows changed, then {second}");
+    let deadlines = driver.state().leases_of(consumer);
+    assert_eq!(deadlines.len(), 10_000);
+    driver.check();
+}
+
+#[test]
+fn one_owner_cannot_take_all_sessions_of_a_shard() {
+    let limits = Limits { sessions_max: 10, sessions_per_owner_max: 2, ..Limits::default() };
+    let mut driver = Driver::with_limits(SHARD, limits);
+    let mut open = |name: &str| {
+        let owner = KeyHash::of(name.as_bytes());
+        driver.run_leader(Op::OpenSession { owner, timeout: Duration::from_secs(60) }).0
+    };
+    let [first, _] = [open("anna"), open("anna")].map(|reply| opened_session(&reply));
+    assert_eq!(reason(&open("anna")), Some(Reason::LimitReached));
+    opened_session(&open("bert"));
+    driver.run_leader(Op::CloseSession { session: first }).0.unwrap();
+    let mut loaded = driver.reloaded();
+    let op = Op::OpenSession { owner: KeyHash::of(b"anna"), timeout: Duration::from_secs(60) };
+    opened_session(&driver.run_leader(op.clone()).0);
+    assert_eq!(reason(&driver.run_leader(op).0), Some(Reason::LimitReached));
+    for (id, batch) in &driver.log[driver.log.len() - 2..] {
+        loaded.apply(*id, batch);
+    }
+    assert_eq!(loaded.hash(), driver.machine.hash(), "a snapshot must record the owners of sessions");
+}
+
+/// Opens a session for a user and sends `count` requests. Returns whether a retry of the first gets its original
+/// result.
+fn caches_replies(driver: &mut Driver, user: &str, count: usize) -> bool {
+    let open = Op::OpenSession { owner: KeyHash::of(user.as_bytes()), timeout: Duration::from_secs(60) };
+    let session = opened_session(&driver.run_leader(open).0);
+    session_caches_replies(driver, session, count)
+}
+
+fn session_caches_replies(driver: &mut Driver, session: SessionId, count: usize) -> bool {
+    // The error holds the name, so each reply takes about 75 bytes.
+    let purge = Op::Purge { subscription: common::sub(&"missing".repeat(10)) };
+    let steps: Vec<Step> = (0..count).map(|_| driver.step(session, purge.clone())).collect();
+    let first = driver.apply(&steps).replies.remove(0);
+    driver.run_step(&steps[0]).0 == first
+}
+
+#[test]
+fn one_user_cannot_use_up_the_reply_cache() {
+    let mut driver =
+        Driver::with_limits(SHARD, Limits { reply_cache_bytes_max: 50_000, ..Limits::default() });
+    let cached = (0..200).filter(|_| caches_replies(&mut driver, "anna", 5)).count();
+    assert!((1..200).contains(&cached), "{cached}");
+    assert!(caches_replies(&mut driver, "bert", 100));
+    assert_eq!(driver.reloaded().image(), driver.machine.image());
+}
+
+#[test]
+fn node_sessions_cache_replies_when_the_budget_is_used_up() {
+    let mut driver = Driver::with_limits(SHARD, Limits { reply_cache_bytes_max: 1_000, ..Limits::default() });
+    assert!(!caches_replies(&mut driver, "anna", 100));
+    let node = driver.hello(1, 1);
+    assert!(session_caches_replies(&mut driver, node, 100));
+}
+
+#[test]
+fn one_owner_cannot_take_all_producers_of_a_shard() {
+    let mut driver = Driver::with_limits(SHARD, Limits { producers_per_owner_max: 1, ..Limits::default() });
+    let open = |driver: &mut Driver, user: &str, name: &str| {
+        let (producer, owner) = (common::producer(name), KeyHash::of(user.as_bytes()));
+        reason(
+            &driver
+                .run_leader(Op::OpenProducer { producer, instance: None, timeout: Duration::ZERO, owner })
+                .0,
+        )
+    };
+    assert_eq!(open(&mut driver, "anna", "p"), None);
+    assert_eq!(open(&mut driver, "anna", "p"), None, "opening it again needs no quota");
+    driver.machine = driver.reloaded();
+    assert_eq!(open(&mut driver, "anna", "q"), Some(Reason::LimitReached));
+    assert_eq!(open(&mut driver, "bert", "q"), None);
+    driver.run_leader(Op::DeleteProducer { producer: common::producer("p") }).0.unwrap();
+    assert_eq!(open(&mut driver, "anna", "r"), None);
+}

@@ -1,0 +1,223 @@
+//! Dead letters in the model. Each is a single message with a number that is unique in its subscription.
+
+use crate::common;
+use crate::model::backlog::MESSAGE_BYTES;
+use crate::model::pair::{SUBSCRIPTIONS, TOPICS};
+use crate::model::requeue::longest_backoff;
+use crate::model::shard::{Model, static_name};
+use crate::model::subscription::{Message, MessageState, ModelSubscription};
+use quorate_machine::{Answer, DeadLetterRange, DeathReason, PublishView, SubscriptionKind, WhenFull};
+use quorate_types::Reason;
+use std::collections::BTreeSet;
+
+/// The minimum delay of a failed message that is requeued because the dead letters are at their limit.
+const RETRY_DELAY_MIN_MS: u64 = 60_000;
+
+impl ModelSubscription {
+    fn has_room_for_dead_letter(&self) -> bool {
+        let dead = self.messages.iter().filter(|m| m.state.is_dead()).count() as u64;
+        let limits = self.config.dead_letters;
+        dead < limits.messages_max && dead * MESSAGE_BYTES < limits.bytes_max
+    }
+
+    /// The (number, position) of each dead letter in a range, ordered by number.
+    fn dead_letters(&self, range: &DeadLetterRange) -> Vec<(u64, usize)> {
+        let number = |(position, m): (usize, &Message)| match m.state {
+            MessageState::Dead { number, .. } => Some((number, position)),
+            _ => None,
+        };
+        let mut letters: Vec<(u64, usize)> = self.messages.iter().enumerate().filter_map(number).collect();
+        letters.retain(|(number, _)| (range.first..=range.last).contains(number));
+        letters.sort_unstable();
+        letters
+    }
+}
+
+impl Model {
+    /// Whether the topic, or a topic that it forwards to, is certain to retain a message. Header filters do not count,
+    /// because they are evaluated later.
+    pub(crate) fn would_store(
+        &self,
+        target: &str,
+        subject: &str,
+        has_key: bool,
+        excluded: &BTreeSet<&'static str>,
+    ) -> bool {
+        let reached = self.reached(static_name(&TOPICS, target), subject);
+        let selects = |queue: &ModelSubscription, topic: &str| {
+            let mut filters = queue.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
+            filters.any(|filter| !filter.contains('{') && common::selector(filter).filter.matches(subject))
+        };
+        let selected = |topic: &str| {
+            self.subscriptions.values().any(|q| !excluded.contains(q.name) && selects(q, topic))
+        };
+        let compacted = |topic: &str| has_key && self.compacted.contains(topic);
+        reached.iter().any(|topic| self.retained.contains(topic) || selected(topic) || compacted(topic))
+    }
+
+    /// Keeps a message in its subscription as a dead letter. At the limit, a failed message is requeued with a delay
+    /// instead. A subscription that keeps no dead letters drops the message.
+    pub(crate) fn dead_letter_in_place(
+        &mut self,
+        queue: &'static str,
+        position: usize,
+        attempts: u32,
+        reason: DeathReason,
+    ) {
+        let state = self.subscriptions.get_mut(queue).unwrap();
+        let failed = matches!(reason, DeathReason::Rejected | DeathReason::MaxAttempts);
+        let keeps = state.config.dead_letters.messages_max > 0;
+        if state.has_room_for_dead_letter() || (keeps && !failed) {
+            return self.retain_dead_letter(queue, position, attempts, reason);
+        }
+        if keeps {
+            let keyed = state.config.kind == SubscriptionKind::KeyShared;
+            let due = self.now + longest_backoff(&state.config).max(RETRY_DELAY_MIN_MS);
+            if keyed && state.messages[position].options.key.is_some() {
+                self.requeued.push((queue, position));
+            }
+            return self.set_state(queue, position, MessageState::Delayed { attempts, due });
+        }
+        let place =
+            if reason == DeathReason::Expired { MessageState::Expired } else { MessageState::Dropped };
+        self.set_state(queue, position, place);
+    }
+
+    pub(crate) fn retain_dead_letter(
+        &mut self,
+        queue: &'static str,
+        position: usize,
+        attempts: u32,
+        reason: DeathReason,
+    ) {
+        let state = self.subscriptions.get_mut(queue).unwrap();
+        let number = state.next_dead_letter;
+        state.next_dead_letter += 1;
+        self.set_state(
+            queue,
+            position,
+            MessageState::Dead { number, attempts, reason, dead_lettered_at: self.now },
+        );
+    }
+
+    /// Refuses a publish for a subscription that dead-letters expired or evicted messages and has no room for them.
+    pub(crate) fn check_dead_letter_limits(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
+        let refuses = |queue: &&ModelSubscription| {
+            let config = &queue.config;
+            (config.dead_letter_expired || config.backlog.when_full == WhenFull::DeadLetterOldest)
+                && config.dead_letters.messages_max > 0
+                && !queue.has_room_for_dead_letter()
+        };
+        for run in publish.runs {
+            for topic in self.reached(static_name(&TOPICS, publish.topic), run.subject) {
+                if self.subscriptions.values().filter(refuses).any(|queue| queue.selects(topic, run.subject))
+                {
+                    return Err(Reason::BacklogFull);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the dead letters that have reached their maximum age.
+    pub(crate) fn expire_dead_letters(&mut self, queue: &'static str) {
+        let queue = self.subscriptions.get_mut(queue).unwrap();
+        let age = queue.dead_letter_age();
+        for message in &mut queue.messages {
+            if matches!(message.state, MessageState::Dead { dead_lettered_at, .. } if dead_lettered_at + age <= self.now)
+            {
+                message.state = MessageState::Dropped;
+            }
+        }
+    }
+
+    pub(crate) fn redrive(&mut self, name: &str, ranges: &[DeadLetterRange]) -> Result<Answer, Reason> {
+        let name = static_name(&SUBSCRIPTIONS, name);
+        self.subscription_mut(name)?;
+        check_ranges(ranges)?;
+        let mut messages = 0;
+        for range in ranges {
+            for (number, position) in self.subscriptions[name].dead_letters(range) {
+                let queue = &self.subscriptions[name];
+                let message = queue.messages[position].clone();
+                let topic =
+                    self.topics.iter().find(|(_, (id, _))| *id == message.topic).map(|(name, _)| *name);
+                let backfill_cursor = topic.and_then(|topic| queue.cursors.get(topic));
+                if backfill_cursor.is_some_and(|cursor| *cursor <= message.offset) {
+                    continue;
+                }
+                if queue.exceeds_limit(queue.unsettled() + 1) {
+                    let last = range.last.min(queue.next_dead_letter - 1);
+                    let left = Some(DeadLetterRange { first: number, last }).filter(|_| messages > 0);
+                    return left.map_or(Err(Reason::BacklogFull), |left| {
+                        Ok(Answer::DeadLetters { messages, remaining: Some(left) })
+                    });
+                }
+                messages += 1;
+                let queue = self.subscription_mut(name)?;
+                queue.messages[position].state = MessageState::Vacant;
+                queue.messages.push(Message {
+                    state: MessageState::Ready { attempts: 0 },
+                    expires: 0,
+                    ..message
+                });
+            }
+        }
+        Ok(Answer::DeadLetters { messages, remaining: None })
+    }
+
+    /// Moves ready and delayed messages back to the subscription that dead-lettered them, one at a time.
+    pub(crate) fn redrive_to_origin(
+        &mut self,
+        name: &str,
+        ranges: &[DeadLetterRange],
+    ) -> Result<Answer, Reason> {
+        let name = static_name(&SUBSCRIPTIONS, name);
+        self.subscription_mut(name)?;
+        check_ranges(ranges)?;
+        let (mut messages, end) = (0, self.subscriptions[name].messages.len() as u64);
+        for DeadLetterRange { first, last } in ranges {
+            for position in (0..end).filter(|position| (*first..=*last).contains(position)) {
+                let message = self.subscriptions[name].messages[usize::try_from(position).unwrap()].clone();
+                let waits =
+                    matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. });
+                let letter = self.provenance.get(&(message.topic, message.offset));
+                let origin = letter.and_then(|letter| letter.deaths.first()).map(|(by, ..)| *by);
+                let is_other_existing =
+                    |queue: &&'static str| *queue != name && self.subscriptions.contains_key(queue);
+                let Some(origin) = origin.filter(|queue| waits && is_other_existing(queue)) else { continue };
+                let target = &self.subscriptions[origin];
+                if target.exceeds_limit(target.unsettled() + 1) {
+                    let left = DeadLetterRange { first: position, last: (*last).min(end - 1) };
+                    let done = Answer::DeadLetters { messages, remaining: Some(left) };
+                    return if messages > 0 { Ok(done) } else { Err(Reason::BacklogFull) };
+                }
+                messages += 1;
+                self.set_state(name, usize::try_from(position).unwrap(), MessageState::Purged);
+                let message = Message { state: MessageState::Ready { attempts: 0 }, expires: 0, ..message };
+                self.subscription_mut(origin)?.messages.push(message);
+            }
+        }
+        Ok(Answer::DeadLetters { messages, remaining: None })
+    }
+
+    pub(crate) fn discard(&mut self, name: &str, ranges: &[DeadLetterRange]) -> Result<Answer, Reason> {
+        let queue = self.subscription_mut(name)?;
+        check_ranges(ranges)?;
+        let letters: Vec<_> = ranges.iter().flat_map(|range| queue.dead_letters(range)).collect();
+        letters.iter().for_each(|(_, position)| queue.messages[*position].state = MessageState::Purged);
+        Ok(Answer::DeadLetters { messages: letters.len() as u64, remaining: None })
+    }
+}
+
+impl ModelSubscription {
+    pub(crate) fn dead_letter_age(&self) -> u64 {
+        u64::try_from(self.config.dead_letters.age.as_millis()).unwrap()
+    }
+}
+
+fn check_ranges(ranges: &[DeadLetterRange]) -> Result<(), Reason> {
+    let in_order = ranges.windows(2).all(|pair| pair[0].last < pair[1].first);
+    let valid = in_order && ranges.iter().all(|range| range.first <= range.last);
+    if valid { Ok(()) } else { Err(Reason::InvalidArgument) }
+}

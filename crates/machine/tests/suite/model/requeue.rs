@@ -1,0 +1,308 @@
+//! The end of a lease in the model: a message is acked, requeued with or without a delay, or dead-lettered. Also models
+//! timeouts and expiry.
+
+use crate::model::shard::Model;
+use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
+use crate::model::topics::StoredMessage;
+use quorate_machine::{
+    Backoff, DeathReason, MessageOptions, SettleResult, Settlement, SubscriptionConfig, SubscriptionKind,
+    Verdict,
+};
+use quorate_types::{ConsumerId, Reason, TopicId};
+use std::collections::BTreeSet;
+
+/// The expected provenance of a forwarded or dead-lettered message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ExpectedProvenance {
+    pub(crate) topic: String,
+    pub(crate) offset: u64,
+    pub(crate) stored: u64,
+    /// The (subscription, reason, attempts, count) of each dead-lettering, newest first.
+    pub(crate) deaths: Vec<(&'static str, DeathReason, u32, u32)>,
+}
+
+impl ExpectedProvenance {
+    /// Subscriptions that have dead-lettered the message since it was last rejected. It is not routed to them again.
+    fn excluded_subscriptions(&self) -> BTreeSet<&'static str> {
+        let automatic = self.deaths.iter().take_while(|(_, reason, ..)| *reason != DeathReason::Rejected);
+        automatic.map(|(by, ..)| *by).collect()
+    }
+}
+
+/// The delay after a failed attempt, in milliseconds.
+fn backoff(config: &SubscriptionConfig, attempt: u32) -> u64 {
+    let ms = |duration: std::time::Duration| u64::try_from(duration.as_millis()).unwrap();
+    match config.backoff {
+        Backoff::None => 0,
+        Backoff::Fixed { delay } => ms(delay),
+        Backoff::Linear { step, max } => (ms(step) * u64::from(attempt)).min(ms(max)),
+        Backoff::Exponential { first, max } => {
+            (1..attempt).fold(ms(first), |delay, _| delay * 2).min(ms(max))
+        }
+    }
+}
+
+pub(crate) fn longest_backoff(config: &SubscriptionConfig) -> u64 {
+    backoff(config, 1_000)
+}
+
+/// Whether a verdict is refused after an earlier message with the same key was requeued.
+pub(crate) fn completes(verdict: Verdict) -> bool {
+    matches!(verdict, Verdict::Ack | Verdict::Reject | Verdict::Extend)
+}
+
+impl Model {
+    /// Refuses a commit that completes a message after it has requeued an earlier one with the same key.
+    pub(crate) fn check_key_order(
+        &self,
+        parts: &[(&'static str, ConsumerId, &Settlement)],
+    ) -> Result<(), Reason> {
+        let mut requeued = Vec::new();
+        for (name, _, s) in parts {
+            let ModelSubscription { config, messages, .. } = &self.subscriptions[name];
+            let is_last_attempt =
+                s.verdict != Verdict::Release && config.max_attempts.is_some_and(|max| s.attempt >= max);
+            for position in (s.first..=s.last).filter(|_| config.kind == SubscriptionKind::KeyShared) {
+                let key = messages[usize::try_from(position).unwrap()].options.key;
+                if !completes(s.verdict) {
+                    requeued.extend((key.is_some() && !is_last_attempt).then_some(((name, key), position)));
+                } else if requeued.iter().any(|(of, earlier)| *of == (name, key) && *earlier < position) {
+                    return Err(Reason::StaleLease);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn settle(&mut self, queue: &'static str, id: ConsumerId, s: &Settlement) -> SettleResult {
+        let mut settled = 0;
+        for position in 0..self.subscriptions[queue].messages.len() {
+            let place = self.subscriptions[queue].messages[position].state;
+            let held = is_held(&self.subscriptions[queue].messages[position], id, s.attempt);
+            if !held || !(s.first..=s.last).contains(&(position as u64)) {
+                continue;
+            }
+            settled += 1;
+            match s.verdict {
+                Verdict::Ack => self.set_state(queue, position, MessageState::Acked),
+                Verdict::Reject => {
+                    self.dead_letter_or_drop(queue, position, s.attempt, DeathReason::Rejected)
+                }
+                Verdict::Nack => {
+                    let delay = backoff(&self.subscriptions[queue].config, s.attempt);
+                    self.fail(queue, position, s.attempt, delay);
+                }
+                Verdict::NackAfter { delay_ms } => {
+                    self.fail(queue, position, s.attempt, u64::from(delay_ms));
+                }
+                Verdict::Release => self.requeue(queue, position, s.attempt - 1, 0),
+                Verdict::Extend => {
+                    let timeout =
+                        u64::try_from(self.subscriptions[queue].config.lease_timeout.as_millis()).unwrap();
+                    let MessageState::Leased { consumer, attempt, nth, .. } = place else { continue };
+                    self.set_state(
+                        queue,
+                        position,
+                        MessageState::Leased { consumer, attempt, nth, until: self.now + timeout },
+                    );
+                }
+            }
+        }
+        SettleResult { settled, stale: (s.last - s.first).saturating_add(1) - settled }
+    }
+
+    pub(crate) fn detach(&mut self, consumer: ConsumerId, written: u64) {
+        let Some(holder) = self.consumers.remove(&consumer) else { return };
+        for position in 0..self.subscriptions[holder.subscription].messages.len() {
+            let place = self.subscriptions[holder.subscription].messages[position].state;
+            match place {
+                MessageState::Leased { consumer: by, attempt, nth, .. }
+                    if by == consumer && nth < written =>
+                {
+                    let end = if holder.held_several { Self::requeue } else { Self::fail };
+                    end(self, holder.subscription, position, attempt, 0);
+                }
+                MessageState::Leased { consumer: by, attempt, .. } if by == consumer => {
+                    self.set_state(
+                        holder.subscription,
+                        position,
+                        MessageState::Ready { attempts: attempt - 1 },
+                    );
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Handles all timeouts up to now, one subscription at a time, starting with the one that has the earliest timeout.
+    pub(crate) fn run_timeouts(&mut self) {
+        let now = self.now;
+        self.expire_producers();
+        let time = |m: &Message| match m.state {
+            MessageState::Leased { until, .. } => Some(until),
+            MessageState::Delayed { due, .. } => m.expiry().into_iter().chain([due]).min(),
+            MessageState::Ready { .. } => m.expiry(),
+            _ => None,
+        };
+        let dead = |queue: &ModelSubscription, m: &Message| match m.state {
+            MessageState::Dead { dead_lettered_at, .. } => Some(dead_lettered_at + queue.dead_letter_age()),
+            _ => None,
+        };
+        let first = |name: &&'static str| {
+            let queue = &self.subscriptions[*name];
+            let times = queue.messages.iter().flat_map(|m| [time(m), dead(queue, m)]);
+            times.flatten().min().filter(|at| *at <= now)
+        };
+        let due = self
+            .subscriptions
+            .keys()
+            .copied()
+            .filter_map(|name| Some((first(&name)?, self.subscriptions[name].id, name)));
+        let mut due: Vec<_> = due.collect();
+        due.sort_unstable();
+        for (_, _, name) in due {
+            let messages = self.subscriptions[name].messages.iter().enumerate();
+            let mut expired: Vec<(u64, usize, u32)> = messages
+                .clone()
+                .filter_map(|(position, m)| match m.state {
+                    MessageState::Leased { attempt, until, .. } if until <= now => {
+                        Some((until, position, attempt))
+                    }
+                    _ => None,
+                })
+                .collect();
+            expired.sort_unstable();
+            let ready: Vec<(usize, u32)> = messages
+                .filter_map(|(position, m)| match m.state {
+                    MessageState::Delayed { attempts, due } if due <= now => Some((position, attempts)),
+                    _ => None,
+                })
+                .collect();
+            for (_, position, attempt) in expired {
+                let delay = backoff(&self.subscriptions[name].config, attempt);
+                let MessageState::Leased { consumer, .. } = self.subscriptions[name].messages[position].state
+                else {
+                    continue;
+                };
+                let end = if self.consumers[&consumer].held_several { Self::requeue } else { Self::fail };
+                end(self, name, position, attempt, delay);
+            }
+            for (position, attempts) in ready {
+                self.set_state(name, position, MessageState::Ready { attempts });
+            }
+            self.expire(name);
+            self.expire_dead_letters(name);
+        }
+    }
+
+    /// Ends an entry: revokes the leases that follow a requeued message of their key, then expires and evicts messages.
+    pub(crate) fn finish_entry(&mut self) {
+        self.revoke_out_of_order_leases();
+        self.expire_and_evict();
+    }
+
+    pub(crate) fn revoke_out_of_order_leases(&mut self) {
+        for (queue, position) in std::mem::take(&mut self.requeued) {
+            let messages = &mut self.subscriptions.get_mut(queue).unwrap().messages;
+            let key = messages[position].options.key;
+            for message in messages.iter_mut().skip(position + 1).filter(|m| m.options.key == key) {
+                if let MessageState::Leased { attempt: attempts, .. } = message.state {
+                    message.state = MessageState::Ready { attempts };
+                }
+            }
+        }
+    }
+
+    pub(crate) fn expire(&mut self, queue: &'static str) {
+        let messages = self.subscriptions[queue].messages.iter().enumerate();
+        let mut expired: Vec<(u64, usize, u32)> = messages
+            .filter_map(|(position, m)| match m.state {
+                MessageState::Ready { attempts } | MessageState::Delayed { attempts, .. } => {
+                    m.expiry().filter(|at| *at <= self.now).map(|at| (at, position, attempts))
+                }
+                _ => None,
+            })
+            .collect();
+        expired.sort_unstable();
+        for (_, position, attempts) in expired {
+            self.dead_letter_or_drop(queue, position, attempts, DeathReason::Expired);
+        }
+    }
+
+    fn fail(&mut self, queue: &'static str, position: usize, attempts: u32, delay: u64) {
+        if self.subscriptions[queue].config.max_attempts.is_some_and(|max| attempts >= max) {
+            return self.dead_letter_or_drop(queue, position, attempts, DeathReason::MaxAttempts);
+        }
+        self.requeue(queue, position, attempts, delay);
+    }
+
+    fn requeue(&mut self, queue: &'static str, position: usize, attempts: u32, delay: u64) {
+        let state = &self.subscriptions[queue];
+        if state.config.kind == SubscriptionKind::KeyShared && state.messages[position].options.key.is_some()
+        {
+            self.requeued.push((queue, position));
+        }
+        if delay > 0 {
+            self.set_state(queue, position, MessageState::Delayed { attempts, due: self.now + delay });
+        } else {
+            self.set_state(queue, position, MessageState::Ready { attempts });
+        }
+    }
+
+    pub(crate) fn dead_letter_or_drop(
+        &mut self,
+        queue: &'static str,
+        position: usize,
+        attempts: u32,
+        reason: DeathReason,
+    ) {
+        let config = &self.subscriptions[queue].config;
+        let expired = reason == DeathReason::Expired;
+        if expired && !config.dead_letter_expired {
+            return self.set_state(queue, position, MessageState::Expired);
+        }
+        let target = config.dead_letter_topic.clone();
+        let message = &self.subscriptions[queue].messages[position];
+        let (topic, offset) = (message.topic, message.offset);
+        let mut provenance = match self.provenance.get(&(topic, offset)) {
+            Some(before) => before.clone(),
+            None => ExpectedProvenance {
+                topic: self.topic_name(topic).to_owned(),
+                offset,
+                stored: self.timestamps[&(topic, offset)],
+                deaths: Vec::new(),
+            },
+        };
+        let same = |(by, why, ..): &(&str, DeathReason, u32, u32)| (*by, *why) == (queue, reason);
+        let before = provenance.deaths.iter().position(same).map_or(0, |at| provenance.deaths.remove(at).3);
+        provenance.deaths.insert(0, (queue, reason, attempts, before + 1));
+        let excluded = provenance.excluded_subscriptions();
+        let target = target.filter(|target| self.would_store(target.as_str(), queue, false, &excluded));
+        let Some(target) = target else {
+            return self.dead_letter_in_place(queue, position, attempts, reason);
+        };
+        self.set_state(queue, position, MessageState::DeadLettered);
+        let has_header = self.message(topic, offset).has_header;
+        let (subject, options, at) = (queue.to_owned(), MessageOptions::default(), self.now);
+        let stored =
+            StoredMessage { subject, has_header, options, at, timed: false, is_dead_letter: true, excluded };
+        let dead_offset =
+            self.append(target.as_str(), &[stored]).map(|appended| appended.first_offset).unwrap();
+        let target = self.topics[target.as_str()].0;
+        self.provenance.insert((target, dead_offset), provenance);
+    }
+
+    fn topic_name(&self, id: TopicId) -> &'static str {
+        self.topics.iter().find(|(_, (topic, _))| *topic == id).map(|(name, _)| *name).unwrap()
+    }
+
+    pub(crate) fn set_state(&mut self, queue: &'static str, position: usize, place: MessageState) {
+        self.subscriptions.get_mut(queue).unwrap().messages[position].state = place;
+    }
+}
+
+impl Message {
+    fn expiry(&self) -> Option<u64> {
+        Some(self.expires).filter(|at| *at > 0)
+    }
+}

@@ -1,0 +1,194 @@
+//! A subscription in the model: a list of messages, indexed by position, each with its state.
+
+use crate::common;
+use crate::model::topics::StoredMessage;
+use quorate_machine::{DeathReason, MessageOptions, SubscriptionConfig, SubscriptionKind};
+use quorate_types::{ConsumerId, SubscriptionId, TopicId};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MessageState {
+    Ready {
+        attempts: u32,
+    },
+    Leased {
+        consumer: ConsumerId,
+        attempt: u32,
+        nth: u64,
+        until: u64,
+    },
+    Delayed {
+        attempts: u32,
+        due: u64,
+    },
+    /// Kept as a dead letter with this number.
+    Dead {
+        number: u64,
+        attempts: u32,
+        reason: DeathReason,
+        dead_lettered_at: u64,
+    },
+    /// No message has this position: it was redriven, or a deleted subscription used the position.
+    Vacant,
+    Acked,
+    Expired,
+    DeadLettered,
+    Dropped,
+    Purged,
+}
+
+impl MessageState {
+    pub(crate) fn is_unsettled(self) -> bool {
+        matches!(self, Self::Ready { .. } | Self::Leased { .. } | Self::Delayed { .. })
+    }
+
+    pub(crate) fn is_dead(self) -> bool {
+        matches!(self, Self::Dead { .. })
+    }
+
+    /// Whether the subscription still has the message.
+    pub(crate) fn is_present(self) -> bool {
+        self.is_unsettled() || self.is_dead()
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Message {
+    pub(crate) topic: TopicId,
+    pub(crate) offset: u64,
+    pub(crate) state: MessageState,
+    pub(crate) options: MessageOptions,
+    /// Expiry time in milliseconds, or 0 for never.
+    pub(crate) expires: u64,
+}
+
+impl Message {
+    pub(crate) fn vacant() -> Self {
+        Self {
+            topic: TopicId::new(0),
+            offset: 0,
+            state: MessageState::Vacant,
+            options: MessageOptions::default(),
+            expires: 0,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ModelSubscription {
+    pub(crate) name: &'static str,
+    pub(crate) config: SubscriptionConfig,
+    pub(crate) messages: Vec<Message>,
+    /// The first offset that each (topic, filter) binding selects.
+    pub(crate) bindings: BTreeMap<(&'static str, &'static str), u64>,
+    /// The next offset to backfill for each topic that is being backfilled.
+    pub(crate) cursors: BTreeMap<&'static str, u64>,
+    /// Number of messages of the current commit that a backfill will route to this subscription later.
+    pub(crate) pending_in_commit: u64,
+    /// The number of the next dead letter.
+    pub(crate) next_dead_letter: u64,
+    /// For each mark, the oldest unsettled offset of each topic that was bound when the mark was set.
+    pub(crate) marks: BTreeMap<&'static str, BTreeMap<TopicId, u64>>,
+    pub(crate) id: SubscriptionId,
+    pub(crate) attach_count: u64,
+}
+
+impl ModelSubscription {
+    /// The sort key of a position in the order of delivery: highest priority first, then lowest position.
+    pub(crate) fn rank(&self, at: usize) -> (Reverse<u8>, u64) {
+        let priority = if self.config.priorities { self.messages[at].options.priority } else { 0 };
+        (Reverse(priority), at as u64)
+    }
+
+    /// Whether an earlier message waits for its backoff, in a subscription with one active consumer.
+    pub(crate) fn is_held_back(&self, at: usize) -> bool {
+        let waits = |other: &usize| {
+            matches!(self.messages[*other].state, MessageState::Delayed { attempts: 1.., .. })
+        };
+        self.config.kind.has_single_active_consumer()
+            && (0..self.messages.len()).filter(waits).any(|other| self.rank(other) < self.rank(at))
+    }
+
+    pub(crate) fn needs_options(&self) -> bool {
+        self.config.priorities || self.config.kind == SubscriptionKind::KeyShared
+    }
+
+    pub(crate) fn wants(&self, topic: &str, offset: u64, message: &StoredMessage) -> bool {
+        if message.excluded.contains(self.name) {
+            return false;
+        }
+        let header = message.has_header.then_some(("k", &b"v"[..]));
+        let selects = |filter: &str| common::selector(filter).matches(&message.subject, header.into_iter());
+        self.bindings.iter().any(|((t, filter), from)| *t == topic && *from <= offset && selects(filter))
+    }
+
+    /// Whether a binding selects the subject, ignoring header conditions.
+    pub(crate) fn selects(&self, topic: &str, subject: &str) -> bool {
+        let mut filters = self.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
+        filters.any(|filter| common::selector(filter).filter.matches(subject))
+    }
+
+    /// Whether routing depends on headers: a filter has header conditions, and no filter selects everything.
+    pub(crate) fn selects_by_headers(&self, topic: &str) -> bool {
+        let mut filters = self.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
+        filters.clone().any(|filter| filter.contains('{')) && !filters.any(|filter| filter == "#")
+    }
+
+    /// Advances the backfill cursor by one message, and routes that message if it is selected.
+    pub(crate) fn advance_cursor(
+        &mut self,
+        id: TopicId,
+        topic: &'static str,
+        message: &StoredMessage,
+        (ttl, now): (Option<u64>, u64),
+    ) {
+        let offset = self.cursors[topic];
+        if self.wants(topic, offset, message) {
+            let same = |m: &&mut Message| (m.topic, m.offset) == (id, offset) && m.state.is_dead();
+            self.messages.iter_mut().filter(same).for_each(|m| m.state = MessageState::Purged);
+            self.messages.push(message.to_message((id, offset), ttl, now));
+        }
+        self.cursors.insert(topic, offset + 1);
+    }
+}
+
+impl StoredMessage {
+    /// The message as it enters a subscription.
+    pub(crate) fn to_message(&self, (topic, offset): (TopicId, u64), ttl: Option<u64>, now: u64) -> Message {
+        let MessageOptions { ttl_ms, deliver_at, delay_ms, .. } = self.options;
+        let due = deliver_at.get().max(self.at + delay_ms);
+        let ttl = [Some(ttl_ms).filter(|ms| *ms > 0), ttl].into_iter().flatten().min();
+        let state = if due > now {
+            MessageState::Delayed { attempts: 0, due }
+        } else {
+            MessageState::Ready { attempts: 0 }
+        };
+        let expires = ttl.map_or(0, |ttl| due.max(self.at) + ttl);
+        Message { topic, offset, state, options: self.options, expires }
+    }
+}
+
+/// Whether key order allows a grant: no earlier message with the same key is ready or in backoff, and no other consumer
+/// holds the key.
+pub(crate) fn is_grantable_by_key(messages: &[Message], at: usize, id: ConsumerId) -> bool {
+    let key = messages[at].options.key;
+    let mut others = messages.iter().enumerate().filter(|(other, m)| *other != at && m.options.key == key);
+    !key.is_some()
+        || others.all(|(other, m)| match m.state {
+            MessageState::Leased { consumer, .. } => consumer == id,
+            MessageState::Ready { .. } | MessageState::Delayed { attempts: 1.., .. } => other > at,
+            _ => true,
+        })
+}
+
+pub(crate) fn check_key(messages: &[Message], at: usize, id: ConsumerId) {
+    assert!(
+        is_grantable_by_key(messages, at, id),
+        "position {at} was granted out of key order, or another consumer holds its key"
+    );
+}
+
+pub(crate) fn is_held(message: &Message, by: ConsumerId, in_attempt: u32) -> bool {
+    matches!(message.state, MessageState::Leased { consumer, attempt, .. } if consumer == by && attempt == in_attempt)
+}

@@ -1,0 +1,239 @@
+//! Topics, publishing and forwarding in the model. Each message is forwarded individually to a set of topics.
+
+use crate::model::pair::{FILTERS, TOPICS};
+use crate::model::requeue::ExpectedProvenance;
+use crate::model::shard::{Model, static_name};
+use quorate_machine::{Answer, Appended, Discarded, MessageOptions, PublishView, RunView, TopicConfig};
+use quorate_types::{Filter, Reason, TopicName};
+use std::collections::BTreeSet;
+
+fn selects(filter: &str, subject: &str) -> bool {
+    Filter::parse(filter).unwrap().matches(subject)
+}
+
+fn ttl_of(config: &TopicConfig) -> Option<u64> {
+    config.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap())
+}
+
+impl Model {
+    pub(crate) fn create_topic(&mut self, topic: &TopicName, config: &TopicConfig) -> Result<Answer, Reason> {
+        let name = static_name(&TOPICS, topic.as_str());
+        let alternate = config.alternate_topic.as_ref().map(|to| static_name(&TOPICS, to.as_str()));
+        if self.topics.contains_key(name) {
+            let current = (self.alternates.get(name).copied(), self.ttl.get(name).copied());
+            let same = !self.auto_created.contains(name)
+                && current == (alternate, ttl_of(config))
+                && self.ids.windows.get(name) == config.message_id_window.as_ref();
+            return if same { Ok(Answer::Done) } else { Err(Reason::TopicExists) };
+        }
+        self.check_open()?;
+        self.check_alternate(name, alternate)?;
+        self.add_topic(name);
+        self.set_retained(name, config);
+        self.alternates.extend(alternate.map(|to| (name, to)));
+        self.ttl.extend(ttl_of(config).map(|ttl| (name, ttl)));
+        self.set_window(name, config.message_id_window);
+        Ok(Answer::Done)
+    }
+
+    pub(crate) fn configure_topic(
+        &mut self,
+        topic: &TopicName,
+        config: &TopicConfig,
+    ) -> Result<Answer, Reason> {
+        let name = static_name(&TOPICS, topic.as_str());
+        let alternate = config.alternate_topic.as_ref().map(|to| static_name(&TOPICS, to.as_str()));
+        self.topics.get(name).ok_or(Reason::TopicNotFound)?;
+        self.check_alternate(name, alternate)?;
+        self.set_retained(name, config);
+        self.alternates.remove(name);
+        self.alternates.extend(alternate.map(|to| (name, to)));
+        self.ttl.remove(name);
+        self.ttl.extend(ttl_of(config).map(|ttl| (name, ttl)));
+        self.set_window(name, config.message_id_window);
+        Ok(Answer::Done)
+    }
+
+    fn set_retained(&mut self, name: &'static str, config: &TopicConfig) {
+        self.retained.remove(name);
+        let retained = config.retention_age.is_some() || config.retention_bytes.is_some();
+        self.retained.extend(retained.then_some(name));
+        self.compacted.remove(name);
+        self.compacted.extend(config.compacted.then_some(name));
+    }
+
+    fn check_alternate(&self, name: &'static str, alternate: Option<&'static str>) -> Result<(), Reason> {
+        let Some(to) = alternate else { return Ok(()) };
+        if name == to {
+            return Err(Reason::BindingLoop);
+        }
+        self.topics.get(to).ok_or(Reason::TopicNotFound)?;
+        if self.reaches(to, name) { Err(Reason::BindingLoop) } else { Ok(()) }
+    }
+
+    pub(crate) fn bind_topic(&mut self, from: &str, to: &str, filter: &Filter) -> Result<Answer, Reason> {
+        let binding = self.topic_binding(from, to, filter)?;
+        let (from, to, _) = binding;
+        if !self.topic_bindings.contains(&binding) && (from == to || self.reaches(to, from)) {
+            return Err(Reason::BindingLoop);
+        }
+        self.topic_bindings.insert(binding);
+        Ok(Answer::Done)
+    }
+
+    pub(crate) fn unbind_topic(&mut self, from: &str, to: &str, filter: &Filter) -> Result<Answer, Reason> {
+        let binding = self.topic_binding(from, to, filter)?;
+        if self.topic_bindings.remove(&binding) { Ok(Answer::Done) } else { Err(Reason::BindingNotFound) }
+    }
+
+    fn topic_binding(
+        &self,
+        from: &str,
+        to: &str,
+        filter: &Filter,
+    ) -> Result<(&'static str, &'static str, &'static str), Reason> {
+        let (from, to) = (static_name(&TOPICS, from), static_name(&TOPICS, to));
+        let both_exist = self.topics.contains_key(from) && self.topics.contains_key(to);
+        if both_exist {
+            Ok((from, to, static_name(&FILTERS, filter.as_str())))
+        } else {
+            Err(Reason::TopicNotFound)
+        }
+    }
+
+    /// Whether a chain of bindings and alternate topics leads from one topic to the other.
+    fn reaches(&self, from: &str, to: &str) -> bool {
+        let bound = self.topic_bindings.iter().filter(|(f, ..)| *f == from).map(|(_, to, _)| *to);
+        let mut next = bound.chain(self.alternates.get(from).copied());
+        next.any(|next| next == to || self.reaches(next, to))
+    }
+
+    /// Whether a binding to a subscription selects the subject, ignoring header conditions.
+    fn is_selected(&self, topic: &str, subject: &str) -> bool {
+        self.subscriptions.values().any(|queue| queue.selects(topic, subject))
+    }
+
+    /// The topics that receive a message that is published to `first` with this subject.
+    pub(crate) fn reached(&self, first: &'static str, subject: &str) -> BTreeSet<&'static str> {
+        let (mut reached, mut remaining) = (BTreeSet::new(), vec![first]);
+        while let Some(topic) = remaining.pop() {
+            reached.insert(topic);
+            let bound = self
+                .topic_bindings
+                .iter()
+                .filter(|(from, _, filter)| *from == topic && selects(filter, subject));
+            let mut next: Vec<&'static str> = bound.map(|(_, to, _)| *to).collect();
+            if next.is_empty() && !self.is_selected(topic, subject) {
+                next.extend(self.alternates.get(topic));
+            }
+            remaining.extend(next);
+        }
+        reached
+    }
+
+    /// Whether the topic would retain this message.
+    fn retains(&self, topic: &str, message: &StoredMessage) -> bool {
+        self.retained.contains(topic)
+            || (self.compacted.contains(topic) && message.options.key.is_some())
+            || self.is_selected(topic, &message.subject)
+    }
+
+    pub(crate) fn check_routable(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
+        let name = static_name(&TOPICS, publish.topic);
+        let subscribed =
+            |subject: &str| self.reached(name, subject).iter().any(|topic| self.is_selected(topic, subject));
+        let mut runs = publish.runs;
+        let routable = !publish.mandatory || runs.all(|run| subscribed(run.subject));
+        if routable { Ok(()) } else { Err(Reason::Unroutable) }
+    }
+
+    /// Appends a publish to every topic that it reaches: each topic after those that forward to it, and otherwise in
+    /// order of creation. Messages at even offsets get the test header.
+    pub(crate) fn publish(&mut self, publish: &PublishView<'_>) -> Result<Appended, Reason> {
+        let name = static_name(&TOPICS, publish.topic);
+        self.check_options(publish)?;
+        let (_, stored) = self.topics.get(name).ok_or(Reason::TopicNotFound)?;
+        if let Some(first) = self.published_before(publish)? {
+            return Ok(first);
+        }
+        self.check_routable(publish)?;
+        if !self.committing {
+            self.check_dead_letter_limits(publish)?;
+        }
+        self.check_backlogs(publish)?;
+        let first = stored.len() as u64;
+        let each = publish.runs.flat_map(|run| (0..run.count).map(move |_| run));
+        let (timed, at) = (publish.runs.into_iter().any(|run| run.options.has_timing()), self.now);
+        let store = |(offset, run): (u64, RunView<'_>)| {
+            let (subject, has_header, options) = (run.subject.to_owned(), offset % 2 == 0, run.options);
+            StoredMessage {
+                subject,
+                has_header,
+                options,
+                at,
+                timed,
+                is_dead_letter: false,
+                excluded: BTreeSet::new(),
+            }
+        };
+        let messages: Vec<StoredMessage> = (first..).zip(each).map(store).collect();
+        let reached_topics: Vec<BTreeSet<&'static str>> =
+            messages.iter().map(|message| self.reached(name, &message.subject)).collect();
+        let stored = |(message, reached_topics): (&StoredMessage, &BTreeSet<&'static str>)| {
+            reached_topics.iter().any(|topic| self.retains(topic, message))
+        };
+        let mut discarded: Vec<Discarded> = Vec::new();
+        for (number, _) in
+            (0u32..).zip(messages.iter().zip(&reached_topics)).filter(|(_, message)| !stored(*message))
+        {
+            match discarded.last_mut() {
+                Some(range) if range.first + range.count == number => range.count += 1,
+                _ => discarded.push(Discarded { first: number, count: 1 }),
+            }
+        }
+        let mut remaining: Vec<&'static str> =
+            TOPICS.into_iter().filter(|t| self.topics.contains_key(t)).collect();
+        remaining.sort_unstable_by_key(|topic| self.topics[topic].0);
+        let mut appended = None;
+        while !remaining.is_empty() {
+            let free = |topic: &str| !remaining.iter().any(|other| self.reaches(other, topic));
+            let next = remaining.remove(remaining.iter().position(|topic| free(topic)).unwrap());
+            let received = messages
+                .iter()
+                .zip(&reached_topics)
+                .enumerate()
+                .filter(|(_, (_, reached_topics))| reached_topics.contains(next));
+            let (numbers, received): (Vec<usize>, Vec<StoredMessage>) =
+                received.map(|(n, (m, _))| (n, m.clone())).unzip();
+            let stored = self.append(next, &received).unwrap();
+            if next == name {
+                appended = Some(stored);
+                continue;
+            }
+            for (offset, number) in (stored.first_offset..).zip(numbers) {
+                let (topic, at) = (name.to_owned(), first + number as u64);
+                let letter = ExpectedProvenance { topic, offset: at, stored: self.now, deaths: Vec::new() };
+                self.provenance.insert((self.topics[next].0, offset), letter);
+            }
+        }
+        let appended = Appended { discarded, ..appended.ok_or(Reason::TopicNotFound)? };
+        self.remember(publish, &appended);
+        Ok(appended)
+    }
+}
+
+/// A message in a topic.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredMessage {
+    pub(crate) subject: String,
+    /// Whether the message has the header that some bindings select.
+    pub(crate) has_header: bool,
+    pub(crate) options: MessageOptions,
+    pub(crate) at: u64,
+    /// Whether a message of the same publish has its own TTL, delay or delivery time.
+    pub(crate) timed: bool,
+    /// Whether the message is a dead letter.
+    pub(crate) is_dead_letter: bool,
+    /// Subscriptions that must not receive the message although they are bound. This prevents dead-letter cycles.
+    pub(crate) excluded: BTreeSet<&'static str>,
+}

@@ -1,0 +1,61 @@
+//! Backs up a shard and restores it into a new one, with the same steps that a node uses.
+
+use crate::common::{Driver, SHARD, Step};
+use crate::properties::runner::limits;
+use bytes::{Bytes, BytesMut};
+use quorate_machine::{
+    Answer, ContentHash, EncodedRow, Envelope, ExtractedEntry, Op, Origin, Reply, Restore, RestoreEntry,
+    RestoreStep,
+};
+
+const TOKEN: [u8; 16] = [3; 16];
+
+/// Restores a backup of `source` in steps of up to `rows_max` rows, and applies each step twice. Returns the new shard
+/// and the content hash, which is checked against the backup.
+pub(crate) fn backup_and_restore(
+    source: &Driver,
+    rows_max: usize,
+    transitions_max: u32,
+) -> (Driver, Option<ContentHash>) {
+    let mut target = Driver::with_limits(SHARD, limits(transitions_max));
+    target.hello(1, 1);
+    let backup = source.machine.clone().into_backup().unwrap();
+    let mut steps = vec![(RestoreStep::Begin(backup.head), Bytes::new())];
+    steps.extend(backup.rows.chunks(rows_max).map(rows));
+    for entry in backup.entries {
+        let (_, batch) = &source.log[usize::try_from(entry.index()).unwrap()];
+        steps.extend(entry.extract(&batch.block).unwrap().chunks(rows_max).map(blocks));
+    }
+    steps.extend(backup.trailing_rows.chunks(rows_max).map(rows));
+    steps.push((RestoreStep::End, Bytes::new()));
+    let mut last_hash = None;
+    for (number, (step, fragment)) in (0..).zip(steps) {
+        let op = Op::Restore(Box::new(Restore { token: TOKEN, number, step }));
+        let answer = apply(&mut target, op.clone(), fragment.clone()).unwrap();
+        let Answer::Restored { hash, .. } = answer else { panic!("{answer:?}") };
+        assert_eq!(apply(&mut target, op, fragment), Ok(answer), "a retried step must get the same reply");
+        target.check();
+        last_hash = Some(hash);
+    }
+    assert_eq!(last_hash, Some(backup.hash));
+    assert_eq!(target.state().restored_hash(&TOKEN), last_hash);
+    (target, last_hash)
+}
+
+fn rows(rows: &[EncodedRow]) -> (RestoreStep, Bytes) {
+    (RestoreStep::Rows(rows.to_vec()), Bytes::new())
+}
+
+fn blocks(cut: &[ExtractedEntry]) -> (RestoreStep, Bytes) {
+    let mut payload = BytesMut::new();
+    let entry = |cut: &ExtractedEntry| {
+        payload.extend_from_slice(&cut.payload);
+        RestoreEntry { rows: cut.rows.clone(), fragment_bytes: u32::try_from(cut.payload.len()).unwrap() }
+    };
+    (RestoreStep::Blocks(cut.iter().map(entry).collect()), payload.freeze())
+}
+
+fn apply(target: &mut Driver, op: Op, fragment: Bytes) -> Reply {
+    let step = Step { envelope: Envelope { origin: Origin::Leader, op }, fragment };
+    target.apply(&[step]).replies.remove(0)
+}

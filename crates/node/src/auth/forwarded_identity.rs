@@ -1,0 +1,66 @@
+//! Forwards the caller's identity, in a header, when one node passes a call to another.
+//!
+//! With authentication on, the peer port requires mutual TLS, so only nodes can send this header and it is trusted. The node that
+//! serves the call still checks the caller's credentials and permissions against its own users and roles.
+
+use super::access::AccessControl;
+use super::caller::{AuthenticatedUser, Caller, Proof};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tonic::codegen::http::HeaderValue;
+use tonic::metadata::MetadataValue;
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
+
+/// The name of the header. A call without it has no permissions.
+pub(crate) const CALLER_HEADER: &str = "quorate-caller";
+
+/// The header's value in a call that a node makes on its own behalf.
+const NODE: &str = "node";
+
+/// Marks calls as made by the node itself, which has already checked its client's permissions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AsNode;
+
+impl Interceptor for AsNode {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request.metadata_mut().insert(CALLER_HEADER, MetadataValue::from_static(NODE));
+        Ok(request)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct ForwardedIdentity {
+    user: String,
+    proof: Proof,
+    remote: Option<SocketAddr>,
+}
+
+impl Caller {
+    /// The header's value for this caller. `None` unless the caller is a user.
+    pub(crate) fn to_header(&self) -> Option<HeaderValue> {
+        let Self::User(known) = self else { return None };
+        let identity =
+            ForwardedIdentity { user: known.user.clone(), proof: known.proof.clone(), remote: known.remote };
+        let mut header = HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&identity).ok()?)).ok()?;
+        header.set_sensitive(true);
+        Some(header)
+    }
+}
+
+impl AccessControl {
+    /// Decodes the caller from the header that another node sent. [`Caller::Anonymous`] if the header is malformed.
+    pub(super) fn caller_from_header(&self, header: &[u8]) -> Caller {
+        if header == NODE.as_bytes() {
+            return Caller::Unrestricted;
+        }
+        let decoded = STANDARD.decode(header).ok();
+        let identity: Option<ForwardedIdentity> =
+            decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let Some(ForwardedIdentity { user, proof, remote }) = identity else { return Caller::Anonymous };
+        Caller::User(Arc::new(AuthenticatedUser { user, remote, proof, access: self.clone() }))
+    }
+}

@@ -1,0 +1,220 @@
+//! Tracks the consumers of one group that are connected to this node, routes granted leases to them, and reconciles
+//! them with the replicated state. Does no I/O.
+//!
+//! A consumer is identified by the node's session with the group and a number that the node assigns.
+
+use quorate_machine::LeaseRun;
+use quorate_types::{ConsumerId, Limits, Reason, Refusal, SessionId};
+use std::collections::BTreeMap;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+/// The receiving ends that a consumer's connection gets when it registers.
+#[derive(Debug)]
+pub(crate) struct ConsumerChannel {
+    /// The leases granted to the consumer, in order.
+    pub(crate) runs: mpsc::Receiver<LeaseRun>,
+    /// Receives the reason when the consumer is closed.
+    pub(crate) closed: oneshot::Receiver<Refusal>,
+}
+
+/// A connected consumer, or a disconnected one that the replicated state may still list.
+struct Entry {
+    /// The node's session in which the consumer attached. `None` until the attach is answered.
+    session: Option<SessionId>,
+    /// When the attach was answered.
+    attached: Option<Instant>,
+    runs: mpsc::Sender<LeaseRun>,
+    close: Option<oneshot::Sender<Refusal>>,
+    /// Number of messages granted to the consumer so far, as far as this node knows.
+    granted: u64,
+    /// True once the local replica has listed the consumer. If it is missing after that, it was removed; before that,
+    /// the replica may just be lagging.
+    seen_in_state: bool,
+    /// Set when the connection has ended: the number of messages that were written to it.
+    ended: Option<u64>,
+}
+
+/// The result of reconciling with the replicated state.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Differences {
+    /// Consumers that the state lists but that have no connection, each with the number of messages written to it. They
+    /// must be detached.
+    pub(super) detach: Vec<(ConsumerId, u64)>,
+}
+
+/// This node's consumers in one group, by consumer number.
+#[derive(Default)]
+pub(super) struct ConsumerRegistry {
+    entries: BTreeMap<u64, Entry>,
+    /// The node's current session with the group. Consumers of other sessions are stale.
+    session: Option<SessionId>,
+}
+
+/// The capacity of a connection's queue of runs. A consumer holds at most the maximum credit in messages, and a run has
+/// at least one message. Twice that leaves room for leases that expired before they were sent.
+fn runs_max() -> usize {
+    2 * Limits::default().credit_max as usize
+}
+
+impl ConsumerRegistry {
+    /// Registers a consumer that is about to attach.
+    pub(super) fn register(&mut self, number: u64) -> ConsumerChannel {
+        let (runs_tx, runs) = mpsc::channel(runs_max());
+        let (close, closed) = oneshot::channel();
+        let entry = Entry {
+            session: None,
+            attached: None,
+            runs: runs_tx,
+            close: Some(close),
+            granted: 0,
+            seen_in_state: false,
+            ended: None,
+        };
+        self.entries.insert(number, entry);
+        ConsumerChannel { runs, closed }
+    }
+
+    /// Records that the consumer's attach succeeded.
+    pub(super) fn attached(&mut self, consumer: ConsumerId) {
+        if let Some(entry) = self.entries.get_mut(&consumer.number) {
+            entry.session = Some(consumer.session);
+            entry.attached = Some(Instant::now());
+            if self.session != Some(consumer.session) {
+                entry.close(&session_ended());
+            }
+        }
+    }
+
+    /// Records that the connection ended after `written` messages. The entry stays until the state no longer lists the
+    /// consumer.
+    pub(super) fn ended(&mut self, number: u64, written: u64) {
+        if let Some(entry) = self.entries.get_mut(&number) {
+            entry.ended = Some(written);
+            entry.close = None;
+        }
+    }
+
+    /// Removes a consumer whose attach was refused, and which the state therefore never listed.
+    pub(super) fn forget(&mut self, number: u64) {
+        self.entries.remove(&number);
+    }
+
+    /// Returns the number of connected consumers.
+    pub(super) fn connected(&self) -> usize {
+        self.entries.values().filter(|p| p.ended.is_none()).count()
+    }
+
+    /// Queues granted leases for a consumer. Returns true if the caller must reconcile, because an earlier grant was
+    /// missed or a run could not be queued.
+    pub(super) fn deliver(&mut self, consumer: ConsumerId, runs: &[LeaseRun]) -> bool {
+        if self.session != Some(consumer.session) {
+            return false;
+        }
+        // The consumer has no connection here. Reconciling detaches it.
+        let Some(entry) = self.entries.get_mut(&consumer.number) else { return true };
+        entry.seen_in_state = true;
+        entry.ended.is_none() && runs.iter().any(|run| !entry.queue(*run, false))
+    }
+
+    /// Closes a consumer that the state machine has removed.
+    pub(super) fn close(&mut self, consumer: ConsumerId, refusal: &Refusal) {
+        let ours = self.session == Some(consumer.session);
+        if let Some(entry) = self.entries.get_mut(&consumer.number).filter(|_| ours) {
+            entry.seen_in_state = true;
+            entry.close(refusal);
+        }
+    }
+
+    /// Closes all consumers.
+    pub(super) fn close_all(&mut self, refusal: &Refusal) {
+        for entry in self.entries.values_mut() {
+            entry.close(refusal);
+        }
+    }
+
+    /// Sets the node's session with the group, and closes the consumers of earlier sessions.
+    pub(super) fn session_changed(&mut self, session: Option<SessionId>) {
+        if self.session == session {
+            return;
+        }
+        self.session = session;
+        for entry in self.entries.values_mut().filter(|p| p.session.is_some() && p.session != session) {
+            entry.close(&session_ended());
+        }
+        self.entries.retain(|_, p| p.ended.is_none() || p.session == session);
+    }
+
+    /// Reconciles the connected consumers with `attached`, the consumers in the replicated state. Queues missed leases,
+    /// closes consumers that the state no longer lists, and returns the listed consumers that have no connection.
+    ///
+    /// The state includes every operation confirmed before `current_as_of`. So a consumer that attached before then and
+    /// is not listed has been removed, even if this replica never saw it: an installed snapshot may cover both its
+    /// attach and its removal.
+    pub(super) fn reconcile(
+        &mut self,
+        attached: &[ConsumerId],
+        current_as_of: Option<Instant>,
+        leases: impl Fn(ConsumerId) -> Vec<LeaseRun>,
+    ) -> Differences {
+        let Some(session) = self.session else { return Differences::default() };
+        let ours = || attached.iter().filter(|c| c.session == session);
+        let mut differences = Differences::default();
+        for &consumer in ours() {
+            match self.entries.get_mut(&consumer.number) {
+                None => differences.detach.push((consumer, 0)),
+                Some(Entry { ended: Some(written), .. }) => differences.detach.push((consumer, *written)),
+                Some(entry) => {
+                    entry.seen_in_state = true;
+                    leases(consumer).into_iter().all(|run| entry.queue(run, true));
+                }
+            }
+        }
+        let present = |number: u64| ours().any(|c| c.number == number);
+        let gone = |p: &Entry| p.session.is_some() && (p.seen_in_state || p.attached < current_as_of);
+        for (_, entry) in self.entries.iter_mut().filter(|(n, p)| gone(p) && !present(**n)) {
+            let text = "the cluster no longer has this consumer: attach again";
+            entry.close(&Refusal::new(Reason::ConsumerNotFound, text));
+        }
+        self.entries.retain(|number, entry| entry.ended.is_none() || present(*number));
+        differences
+    }
+}
+
+impl Entry {
+    /// Queues the part of a run that was not queued before. Returns false if the queue is full, or if an earlier grant
+    /// is missing. With `allow_gap`, missing grants are known to be no longer leased and are skipped.
+    fn queue(&mut self, mut run: LeaseRun, allow_gap: bool) -> bool {
+        let end = run.granted_before.saturating_add(run.count);
+        if end <= self.granted {
+            return true;
+        }
+        if run.granted_before > self.granted && !allow_gap {
+            return false;
+        }
+        let known = self.granted.saturating_sub(run.granted_before);
+        run.position += known;
+        run.offset += known;
+        run.count -= known;
+        run.granted_before += known;
+        let queued = self.runs.try_send(run).is_ok();
+        if queued {
+            self.granted = end;
+        }
+        queued
+    }
+
+    fn close(&mut self, refusal: &Refusal) {
+        if let Some(close) = self.close.take() {
+            drop(close.send(refusal.clone()));
+        }
+    }
+}
+
+fn session_ended() -> Refusal {
+    Refusal::new(Reason::Unavailable, "the node's session with the group ended: attach again")
+}
+
+#[cfg(test)]
+#[path = "consumer_registry_tests.rs"]
+mod tests;

@@ -1,0 +1,151 @@
+//! Reads a range of a topic as runs of messages, ready to be sent to a client.
+//!
+//! Payloads are not copied, except that dead letters and forwarded messages get headers that describe their origin.
+
+use super::{BlockReader, MessageSource, origin_headers};
+use bytes::Bytes;
+use quorate_machine::BlockSlice;
+use quorate_types::{Refusal, SubscriptionName, TopicId};
+use quorate_wire::v1;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Consecutive messages of a topic that were written together.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct MessageRun {
+    /// Offset of the first message in the topic that was read.
+    pub(crate) first: u64,
+    /// The messages in the form that is sent to the client.
+    pub(crate) run: v1::Run,
+    /// Total encoded size of the messages, in bytes.
+    pub(crate) bytes: usize,
+    /// For dead letters: the subscription that dead-lettered them. Its name is their routing key, instead of their
+    /// subject.
+    pub(crate) routed_by: Option<SubscriptionName>,
+}
+
+impl MessageRun {
+    /// Offset of the first message.
+    pub(crate) fn first(&self) -> u64 {
+        self.first
+    }
+
+    /// Offset after the last message.
+    pub(crate) fn end(&self) -> u64 {
+        self.first + self.run.messages.len() as u64
+    }
+}
+
+/// Reads messages of one group for one connection.
+pub(crate) struct MessageReader {
+    reader: BlockReader,
+    subscription: Option<SubscriptionName>,
+}
+
+/// The result of one [`MessageReader::read`].
+#[derive(Debug, Default)]
+pub(crate) struct ReadResult {
+    /// Messages, in order of offset.
+    pub(crate) runs: Vec<MessageRun>,
+    /// The offset at which to continue reading. Requested messages before it that are not in `runs` are no longer
+    /// retained.
+    pub(crate) end: u64,
+}
+
+impl MessageReader {
+    /// Creates a reader for the messages of a replica.
+    pub(crate) fn new(messages: Arc<dyn MessageSource>) -> Self {
+        Self { reader: BlockReader::new(messages), subscription: None }
+    }
+
+    /// Reads for consumers of this subscription. Its own dead letters, when they return to it, appear with their
+    /// original topic, offset and timestamp, and without dead-letter headers.
+    pub(crate) fn for_subscription(self, subscription: SubscriptionName) -> Self {
+        Self { subscription: Some(subscription), ..self }
+    }
+
+    /// Reads the retained messages in `offset..offset + count`. Stops early at `bytes_max`, but always returns the
+    /// first message.
+    ///
+    /// # Errors
+    /// The replica's refusal if a block cannot be read.
+    pub(crate) async fn read(
+        &mut self,
+        topic: TopicId,
+        offset: u64,
+        count: u64,
+        bytes_max: usize,
+    ) -> Result<ReadResult, Refusal> {
+        let mut result = ReadResult { runs: Vec::new(), end: offset.saturating_add(count) };
+        let Some((name, slices)) = self.locate(topic, offset, result.end) else { return Ok(result) };
+        let (mut slices, mut remaining_bytes, mut last_missing) = (slices, bytes_max, None);
+        while let Some(slice) = slices.pop_front() {
+            let Some(mut next) = self.read_run(&name, &slice).await? else {
+                // The block may have been rewritten into another entry since it was located. Locate it again, once.
+                if last_missing.replace((slice.index, slice.offset)) != Some((slice.index, slice.offset)) {
+                    slices = self
+                        .locate(topic, slice.offset, result.end)
+                        .map_or(VecDeque::new(), |(_, slices)| slices);
+                }
+                continue;
+            };
+            let fits = count_fitting(&next.run.messages, remaining_bytes, result.runs.is_empty());
+            let is_complete = fits == next.run.messages.len();
+            if !is_complete {
+                next.run.messages.truncate(fits);
+                next.bytes = next.run.messages.iter().map(Bytes::len).sum();
+                result.end = next.end();
+            }
+            remaining_bytes = remaining_bytes.saturating_sub(next.bytes);
+            if fits > 0 {
+                result.runs.push(next);
+            }
+            if !is_complete {
+                break;
+            }
+        }
+        Ok(result)
+    }
+
+    /// Returns the topic's name and the block slices that hold its messages in `offset..end`.
+    fn locate(&self, topic: TopicId, offset: u64, end: u64) -> Option<(Arc<str>, VecDeque<BlockSlice>)> {
+        let located = self.reader.messages().locate(topic, offset, end.saturating_sub(offset));
+        Some((located.topic?, located.slices.into()))
+    }
+
+    async fn read_run(&mut self, topic: &str, slice: &BlockSlice) -> Result<Option<MessageRun>, Refusal> {
+        let Some(mut messages) = self.reader.bodies(slice).await? else { return Ok(None) };
+        let death = slice.provenance.as_ref().and_then(|from| from.death());
+        let returned = death.is_some_and(|death| Some(&death.subscription) == self.subscription.as_ref());
+        let run = match slice.provenance.as_deref().filter(|_| returned) {
+            Some(from) => v1::Run {
+                topic: from.topic.to_string(),
+                first_offset: from.offset,
+                timestamp_ms: from.stored.get(),
+                messages,
+            },
+            None => {
+                origin_headers::append(&mut messages, slice);
+                let (first_offset, timestamp_ms) = (slice.offset, slice.timestamp.get());
+                v1::Run { topic: topic.to_owned(), first_offset, timestamp_ms, messages }
+            }
+        };
+        let bytes = run.messages.iter().map(Bytes::len).sum();
+        let routed_by = death.map(|death| death.subscription.clone());
+        Ok(Some(MessageRun { first: slice.offset, run, bytes, routed_by }))
+    }
+}
+
+/// Returns how many of the messages fit into `bytes_max`. If `first` is true, that is at least one.
+fn count_fitting(messages: &[Bytes], bytes_max: usize, first: bool) -> usize {
+    let mut bytes = 0;
+    let over = messages.iter().position(|message| {
+        bytes += message.len();
+        bytes > bytes_max
+    });
+    over.map_or(messages.len(), |at| if first { at.max(1) } else { at })
+}
+
+#[cfg(test)]
+#[path = "message_reader_tests.rs"]
+mod tests;

@@ -1,0 +1,107 @@
+//! Submits one operation to a group and waits for its answer.
+//!
+//! A *call* is forwarded to the group's leader, and resent until it is answered. A *proposal* is for the leader's own
+//! background tasks, and fails if this node does not lead the group.
+
+use super::Gateway;
+use crate::data::batcher::{Outcome, ReplyTo, Submission};
+use crate::data::forwarder::{Numbering, Operation};
+use quorate_machine::{Answer, Envelope, Op, Origin};
+use quorate_types::{GroupId, Reason, Refusal, Rope};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+impl Gateway {
+    /// Submits one operation in this node's session with the group. Calls from one task keep their order.
+    ///
+    /// # Errors
+    /// The state machine's refusal, or a retryable refusal. `NO_QUORUM` means that the deadline passed and the outcome
+    /// is unknown.
+    pub(crate) fn call(
+        &self,
+        group: GroupId,
+        op: Op,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Answer, Refusal>> {
+        self.call_with_origin(group, Envelope { origin: Origin::Leader, op }, deadline)
+    }
+
+    /// Like [`Self::call`], but the envelope may name a client's session and sequence number. The operation is then
+    /// applied once, even if the client retries through other nodes.
+    ///
+    /// # Errors
+    /// `SESSION_NOT_FOUND` if no client has this session; otherwise as [`Self::call`].
+    pub(crate) async fn call_with_origin(
+        &self,
+        group: GroupId,
+        envelope: Envelope,
+        deadline: Instant,
+    ) -> Result<Answer, Refusal> {
+        self.check_draining()?;
+        match self.remote_node(group) {
+            Some(remote) => self.call_remote(remote, group, envelope, deadline).await,
+            None => self.call_local(group, envelope, deadline).await,
+        }
+    }
+
+    /// Like [`Self::call`], for the node's own operations on a local group. Also works while the node is draining.
+    pub(crate) fn call_as_node(
+        &self,
+        group: GroupId,
+        op: Op,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Answer, Refusal>> {
+        self.call_local(group, Envelope { origin: Origin::Leader, op }, deadline)
+    }
+
+    /// Submits one operation to a group that has a replica on this node.
+    pub(super) async fn call_local(
+        &self,
+        group: GroupId,
+        Envelope { origin, op }: Envelope,
+        deadline: Instant,
+    ) -> Result<Answer, Refusal> {
+        let running = self.local_group(group)?;
+        let numbering = match origin {
+            Origin::Session { session, sequence } => {
+                // Boxed, because this future is large and most calls do not need it.
+                Box::pin(self.check_client_session(&running, session, deadline)).await?;
+                Numbering::Client { session, sequence }
+            }
+            // Operations that open or close sessions are not numbered. Otherwise their refusal could be mistaken for
+            // the loss of this node's session.
+            Origin::Leader if op.opens_or_closes_session() => Numbering::None,
+            Origin::Leader => Numbering::Gateway,
+        };
+        running.forwarder.call(Operation { numbering, op, fragment: Rope::new() }, deadline).await?.reply
+    }
+
+    /// Proposes one operation as the group's leader, without a session. Used for ticks, expiry and cluster formation.
+    ///
+    /// # Errors
+    /// `NOT_LEADER` if this node does not lead the group; `NO_QUORUM` if the outcome is unknown; or the state machine's
+    /// refusal.
+    pub(crate) async fn propose_as_leader(&self, group: GroupId, op: Op) -> Result<Answer, Refusal> {
+        self.propose_with_fragment(group, op, Rope::new()).await
+    }
+
+    /// Like [`Self::propose_as_leader`], for an operation with payloads.
+    pub(crate) async fn propose_with_fragment(
+        &self,
+        group: GroupId,
+        op: Op,
+        fragment: Rope,
+    ) -> Result<Answer, Refusal> {
+        let running = self.local_group(group)?;
+        let (reply, outcome) = oneshot::channel();
+        let envelope = Envelope { origin: Origin::Leader, op };
+        running.batcher.submit(Submission { envelope, fragment, reply: ReplyTo::Caller(reply) }).await;
+        match outcome.await {
+            Ok(Outcome::Replied(reply)) => reply,
+            Ok(Outcome::Retry(refusal)) => Err(refusal),
+            Err(_) => {
+                Err(Refusal::new(Reason::Unavailable, format!("group {group} is stopping on this node")))
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Linearizable reads: gets a read index from the leader and waits until the local replica has applied it (Raft thesis
+//! §6.4).
+
+use super::Gateway;
+use quorate_consensus::{Group, WaitError};
+use quorate_types::{GroupId, Reason, Refusal, Voter, simulation};
+use quorate_wire::peer;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// The initial and the maximum delay between attempts to get a read index.
+const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
+
+impl Gateway {
+    /// Returns the group's local replica once it has applied every operation that was confirmed before the call.
+    ///
+    /// # Errors
+    /// `NOT_READY` if this node has no replica; `NO_QUORUM` if the deadline passes.
+    pub(crate) async fn current_replica(&self, group: GroupId, deadline: Instant) -> Result<Group, Refusal> {
+        let replica = self.local_group(group)?.group;
+        let caught_up = async {
+            let index = self.read_index(&replica).await;
+            replica.wait_applied(index, deadline).await
+        };
+        let timed_out = || {
+            let text =
+                format!("no majority of group {group} answered in time: this node's state may be stale");
+            Refusal::new(Reason::NoQuorum, text)
+        };
+        match timeout_at(deadline, caught_up).await {
+            Ok(Ok(())) => Ok(replica),
+            Ok(Err(WaitError::Stopped { .. })) => {
+                Err(Refusal::new(Reason::Unavailable, format!("group {group} is stopping on this node")))
+            }
+            Ok(Err(WaitError::Deadline { .. })) | Err(_) => Err(timed_out()),
+        }
+    }
+
+    /// Requests a read index from the current leader, and retries until one answers.
+    async fn read_index(&self, replica: &Group) -> u64 {
+        let mut leadership = replica.leadership();
+        let (mut wait, longest) = RETRY_BACKOFF;
+        loop {
+            let known = leadership.borrow_and_update().clone();
+            if simulation::bug_enabled("read without a quorum check") {
+                return 0;
+            }
+            let index = match (known.me, known.leader, known.leader_address) {
+                (true, _, _) => replica.read_index().await.ok(),
+                (false, Some(leader), Some(address)) => {
+                    self.remote_read_index(replica.id(), leader, &address).await
+                }
+                _ => None,
+            };
+            if let Some(index) = index {
+                return index;
+            }
+            tokio::select! {
+                biased;
+                // If the sender is dropped, this branch is disabled and the caller's deadline ends the loop.
+                Ok(()) = leadership.changed() => {}
+                () = sleep(wait) => {}
+            }
+            wait = (wait * 2).min(longest);
+        }
+    }
+
+    async fn remote_read_index(&self, group: GroupId, leader: Voter, address: &str) -> Option<u64> {
+        let mut client = self.peer(address).ok()?;
+        let request = peer::ReadIndexRequest { link: Some(self.link(leader)), group: group.get() };
+        let response = timeout(Duration::from_secs(1), client.read_index(request)).await;
+        Some(response.ok()?.ok()?.into_inner().index)
+    }
+}

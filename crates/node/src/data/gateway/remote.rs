@@ -1,0 +1,174 @@
+//! Operations and queries for groups that have no replica on this node. They are sent to a node that has one.
+
+use super::Gateway;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_machine::{Answer, Envelope, NodeRecord, Op, RenderedReply, RestoreToken, Shard, System, entry};
+use quorate_types::{GroupId, NodeId, Reason, Refusal};
+use quorate_wire::peer::query_request::{StoredMessage, Target};
+use quorate_wire::{self as wire, peer, refusal_of};
+use tokio::time::{Instant, timeout_at};
+
+impl Gateway {
+    /// Picks another node that has replicas of all `groups`. Returns `None` if this node has them all, or if no node
+    /// does.
+    pub(crate) fn node_with_replicas(&self, groups: &[GroupId]) -> Option<NodeRecord> {
+        let system = self.local_group(GroupId::SYSTEM).ok()?.group;
+        system.read(|machine| {
+            let system = machine.system()?;
+            let me = self.me().node;
+            if groups.iter().all(|group| has_replica(system, *group, me)) {
+                return None;
+            }
+            let has_all =
+                |record: &NodeRecord| groups.iter().all(|group| has_replica(system, *group, record.node));
+            let candidates = system.nodes().into_iter().filter(|record| record.node != me && has_all(record));
+            // Prefer a live node that is not draining. Break ties by this node's ID, so that callers spread out.
+            candidates.min_by_key(|record| {
+                let silence =
+                    self.liveness().last_heartbeat_at(record.node).map(|at| at.elapsed().as_secs() / 2);
+                let draining = system.drain().is_some_and(|drain| drain.node == record.node);
+                (silence.is_none(), silence, draining, record.node.get().wrapping_sub(me.get()))
+            })
+        })
+    }
+
+    /// Picks a node that has a replica of `group`. Returns `None` if this node should serve the group itself.
+    pub(super) fn remote_node(&self, group: GroupId) -> Option<NodeRecord> {
+        if group == GroupId::SYSTEM || self.local_group(group).is_ok() {
+            None
+        } else {
+            self.node_with_replicas(&[group])
+        }
+    }
+
+    /// Submits one operation through `remote`, a node that has a replica of the group.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub(super) async fn call_remote(
+        &self,
+        remote: NodeRecord,
+        group: GroupId,
+        envelope: Envelope,
+        deadline: Instant,
+    ) -> Result<Answer, Refusal> {
+        let request = peer::ProposeRequest {
+            link: Some(self.link(remote.voter())),
+            group: group.get(),
+            envelope: entry::encode_envelope(&envelope),
+        };
+        let mut client = self.peer(&remote.peer_address)?;
+        let response = timeout_at(deadline, client.propose(request)).await;
+        let answer =
+            response.map_err(|_| remote_timeout(&remote, group))?.map_err(|status| refusal_of(&status))?;
+        let reply = entry::decode_reply(&answer.into_inner().reply);
+        reply.map_err(|error| {
+            Refusal::new(Reason::Unavailable, format!("cannot decode a peer's reply: {error}"))
+        })?
+    }
+
+    /// Serves another node's [`Self::call_remote`]. It is never forwarded again, so nodes with different views of the
+    /// placement cannot pass it around in a loop.
+    ///
+    /// # Errors
+    /// A retryable refusal if the outcome is unknown; `INVALID_ARGUMENT` for an operation that may not be delegated.
+    pub(crate) async fn propose_for_peer(
+        &self,
+        group: GroupId,
+        envelope: &[u8],
+    ) -> Result<RenderedReply, Refusal> {
+        let envelope = entry::decode_envelope(envelope)
+            .map_err(|error| Refusal::invalid(format!("cannot decode a peer's operation: {error}")))?;
+        let op = &envelope.op;
+        if group == GroupId::SYSTEM
+            || op.fragment_bytes() > 0
+            || matches!(op, Op::Tick | Op::ExpireNode { .. })
+        {
+            let text = format!("node {} does not accept this operation from another node", self.me().node);
+            return Err(Refusal::invalid(text));
+        }
+        let deadline = self.deadline();
+        self.serving_group(group)?;
+        match self.call_local(group, envelope, deadline).await {
+            Err(refusal) if refusal.is_retryable() => Err(refusal),
+            decided => Ok(decided),
+        }
+    }
+
+    /// Queries a shard on this or another node. The result reflects every operation that was confirmed before the call.
+    ///
+    /// # Errors
+    /// As [`Self::query_local`]; `UPGRADING` if the remote node's version does not support the query.
+    pub(crate) fn query(
+        &self,
+        group: GroupId,
+        about: Target,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<peer::QueryResponse, Refusal>> {
+        Box::pin(async move {
+            let Some(remote) = self.remote_node(group) else {
+                return self.query_local(group, &about, deadline).await;
+            };
+            let link = Some(self.link(remote.voter()));
+            let request = peer::QueryRequest { link, group: group.get(), target: Some(about) };
+            let mut client = self.peer(&remote.peer_address)?;
+            let response = timeout_at(deadline, client.query(request)).await;
+            let answer = response
+                .map_err(|_| remote_timeout(&remote, group))?
+                .map_err(|status| refusal_of(&status))?;
+            Ok(answer.into_inner())
+        })
+    }
+
+    /// Like [`Self::query`], for a shard that has a replica on this node.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for a malformed name or token; otherwise as [`Self::current_replica`].
+    pub(crate) async fn query_local(
+        &self,
+        group: GroupId,
+        about: &Target,
+        deadline: Instant,
+    ) -> Result<peer::QueryResponse, Refusal> {
+        let replica = self.current_replica(group, deadline).await?;
+        replica.read(|machine| match machine.shard() {
+            Some(shard) => answer_query(shard, about),
+            None => Ok(peer::QueryResponse::default()),
+        })
+    }
+}
+
+fn answer_query(shard: &Shard, about: &Target) -> Result<peer::QueryResponse, Refusal> {
+    let mut response = peer::QueryResponse::default();
+    match about {
+        Target::Topic(name) => {
+            let topic = wire::topic(name)?;
+            response.spread = shard.is_spread(&topic);
+            response.in_use_reason = shard.check_unused(&topic).err().map(|error| error.to_string());
+        }
+        Target::Message(StoredMessage { topic, offset }) => {
+            let passed = shard.check_backfills_passed(&wire::topic(topic)?, *offset);
+            response.not_ready_reason = passed.err().map(|error| error.to_string());
+        }
+        Target::Restore(token) => {
+            let token: Result<RestoreToken, _> = token[..].try_into();
+            let token = token.map_err(|_| Refusal::invalid("invalid restore token"))?;
+            let hash = shard.restored_hash(&token);
+            response.content_hash = hash.map(|hash| Bytes::copy_from_slice(&hash.to_bytes()));
+        }
+    }
+    Ok(response)
+}
+
+fn remote_timeout(remote: &NodeRecord, group: GroupId) -> Refusal {
+    let text = format!("node {} has not answered for group {group} in time", remote.node);
+    Refusal::new(Reason::NoQuorum, text)
+}
+
+/// Returns whether a node has a serving replica. The target of a move does not count, because its replica is still
+/// being built.
+fn has_replica(system: &System, group: GroupId, node: NodeId) -> bool {
+    group == GroupId::SYSTEM
+        || system.placement(group).is_some_and(|placement| placement.nodes.contains(&node))
+}

@@ -1,0 +1,229 @@
+//! Converts the views of the state machine to the messages of `quorate.v1.Admin`.
+
+use crate::data::gateway::ShardLocation;
+use crate::rpc::session;
+use bytes::Bytes;
+use quorate_machine::{
+    BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, ProducerView,
+    SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicBindingView, TopicConfig, TopicView,
+    WhenFull,
+};
+use quorate_types::{GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
+use quorate_wire::v1::{self, backoff::Kind};
+use std::time::Duration;
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(crate) fn producer_to_proto(at: ShardLocation, producer: &ProducerView) -> v1::Producer {
+    v1::Producer {
+        name: producer.name.to_string(),
+        epoch: producer.epoch,
+        last_sequence: producer.last_sequence,
+        last_seen_ms: producer.last_active.get(),
+        timeout_ms: millis(producer.timeout),
+        session: session::for_client(at.group, producer.session),
+        group: at.group.get(),
+        shard: at.place.shard,
+    }
+}
+
+pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
+    v1::TopicConfig {
+        retention_ms: config.retention_age.map(millis),
+        retention_bytes: config.retention_bytes,
+        ttl_ms: config.ttl.map(millis),
+        alternate_topic: config.alternate_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
+        message_id_window_ms: config.message_id_window.map(millis),
+        compacted: config.compacted,
+        spread_by_key: config.spread_by_key,
+    }
+}
+
+fn header_match_to_proto(wanted: &HeaderMatch) -> v1::HeaderMatch {
+    let rule = match wanted.rule() {
+        MatchRule::All => v1::MatchRule::All,
+        MatchRule::Any => v1::MatchRule::Any,
+    };
+    let header = |(name, value): (&str, &Bytes)| v1::Header { name: name.to_owned(), value: value.clone() };
+    v1::HeaderMatch { rule: rule.into(), headers: wanted.pairs().map(header).collect() }
+}
+
+fn dead_letter_limits_to_proto(limits: &DeadLetterLimits) -> v1::DeadLetterLimits {
+    v1::DeadLetterLimits {
+        age_ms: Some(millis(limits.age)),
+        messages_max: Some(limits.messages_max),
+        bytes_max: Some(limits.bytes_max),
+    }
+}
+
+fn backlog_limit_to_proto(limit: &BacklogLimit) -> v1::BacklogLimit {
+    let when_full = match limit.when_full {
+        WhenFull::RejectPublish => v1::WhenFull::RejectPublish,
+        WhenFull::DropOldest => v1::WhenFull::DropOldest,
+        WhenFull::DeadLetterOldest => v1::WhenFull::DeadLetterOldest,
+    };
+    v1::BacklogLimit {
+        messages_max: limit.messages_max,
+        bytes_max: limit.bytes_max,
+        when_full: when_full.into(),
+    }
+}
+
+pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::SubscriptionConfig {
+    let backoff = match config.backoff {
+        Backoff::None => Kind::FixedMs(0),
+        Backoff::Fixed { delay } => Kind::FixedMs(millis(delay)),
+        Backoff::Linear { step, max } => {
+            Kind::Linear(v1::LinearBackoff { step_ms: millis(step), max_ms: millis(max) })
+        }
+        Backoff::Exponential { first, max } => {
+            Kind::Exponential(v1::ExponentialBackoff { first_ms: millis(first), max_ms: millis(max) })
+        }
+    };
+    v1::SubscriptionConfig {
+        lease_timeout_ms: millis(config.lease_timeout),
+        max_attempts: config.max_attempts,
+        backoff: Some(v1::Backoff { kind: Some(backoff) }),
+        kind: kind_to_proto(config.kind).into(),
+        dead_letter_topic: config.dead_letter_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
+        dead_letters: Some(dead_letter_limits_to_proto(&config.dead_letters)),
+        dead_letter_expired: config.dead_letter_expired,
+        backlog: config.backlog.is_set().then(|| backlog_limit_to_proto(&config.backlog)),
+        priorities: config.priorities,
+    }
+}
+
+fn backfill_to_proto(shard: u32, at: &BackfillView) -> v1::Backfill {
+    v1::Backfill { topic: at.topic.to_string(), offset: at.offset, next_offset: at.next_offset, shard }
+}
+
+fn kind_to_proto(kind: SubscriptionKind) -> v1::SubscriptionKind {
+    match kind {
+        SubscriptionKind::Shared => v1::SubscriptionKind::Shared,
+        SubscriptionKind::Exclusive => v1::SubscriptionKind::Exclusive,
+        SubscriptionKind::Failover => v1::SubscriptionKind::Failover,
+        SubscriptionKind::KeyShared => v1::SubscriptionKind::KeyShared,
+    }
+}
+
+fn consumer_to_proto(
+    shard: u32,
+    subscription: &SubscriptionView,
+    consumer: &ConsumerView,
+) -> v1::AttachedConsumer {
+    v1::AttachedConsumer {
+        consumer: consumer.consumer.to_string(),
+        node: consumer.node.get(),
+        credit: consumer.credit,
+        outstanding: consumer.outstanding,
+        priority: consumer.priority,
+        active: subscription.active == Some(consumer.consumer),
+        shard,
+    }
+}
+
+pub(crate) fn namespace_to_proto(name: &str, id: NamespaceId, groups: &[GroupId]) -> v1::Namespace {
+    let groups = groups.iter().map(|g| g.get()).collect();
+    v1::Namespace { name: name.to_owned(), id: id.get(), groups, restoring: false }
+}
+
+pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
+    v1::Topic {
+        name: topic.name.to_string(),
+        config: Some(topic_config_to_proto(&topic.config)),
+        first_offset: topic.first_offset,
+        next_offset: topic.next_offset,
+        messages: topic.messages,
+        bytes: topic.bytes,
+        unrouted: topic.unrouted,
+        group: group.get(),
+        message_ids: topic.message_ids,
+        dead_letters: topic.dead_letters,
+        keys: topic.keys,
+        live_bytes: topic.newest_bytes,
+        shards: Vec::new(),
+    }
+}
+
+pub(super) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
+    v1::Binding {
+        topic: binding.topic.to_string(),
+        subscription: binding.subscription.to_string(),
+        filter: binding.selector.filter.to_string(),
+        headers: binding.selector.headers.as_ref().map(header_match_to_proto),
+    }
+}
+
+/// Describes a topic and its bindings on one shard.
+pub(crate) fn topic_details(group: GroupId, topic: &TopicView) -> v1::DescribeTopicResponse {
+    let topic_binding_to_proto = |b: &TopicBindingView| v1::TopicBinding {
+        from: b.from.to_string(),
+        to: b.to.to_string(),
+        filter: b.filter.to_string(),
+    };
+    v1::DescribeTopicResponse {
+        topic: Some(topic_to_proto(group, topic)),
+        bindings: topic.bindings.iter().map(binding_to_proto).collect(),
+        topic_bindings: topic.topic_bindings.iter().map(topic_binding_to_proto).collect(),
+    }
+}
+
+/// Describes a subscription and its bindings, consumers and marks on one shard.
+pub(crate) fn subscription_details(
+    at: ShardLocation,
+    view: &SubscriptionView,
+    consumers: &[ConsumerView],
+) -> v1::DescribeSubscriptionResponse {
+    let shard = at.place.shard;
+    let mut bindings: Vec<&BindingView> = view.bindings.iter().collect();
+    bindings.sort_by_key(|binding| (&binding.topic, &binding.selector));
+    let mark = |mark: &MarkView| {
+        let topics = mark.offsets.iter().map(|(topic, offset)| v1::MarkedTopic {
+            topic: topic.to_string(),
+            offset: *offset,
+            shard,
+        });
+        v1::Mark { name: mark.name.to_string(), at_ms: mark.at.get(), topics: topics.collect() }
+    };
+    v1::DescribeSubscriptionResponse {
+        subscription: Some(subscription_to_proto(at.group, view)),
+        bindings: bindings.into_iter().map(binding_to_proto).collect(),
+        consumers: consumers.iter().map(|consumer| consumer_to_proto(shard, view, consumer)).collect(),
+        backfills: view.backfills.iter().map(|at| backfill_to_proto(shard, at)).collect(),
+        marks: view.marks.iter().map(mark).collect(),
+    }
+}
+
+pub(crate) fn subscription_to_proto(group: GroupId, view: &SubscriptionView) -> v1::Subscription {
+    let counters = &view.counters;
+    v1::Subscription {
+        name: view.name.to_string(),
+        config: Some(subscription_config_to_proto(&view.config)),
+        consumers: view.consumers,
+        counters: Some(v1::SubscriptionCounters {
+            routed: counters.routed,
+            ready: counters.ready,
+            leased: counters.leased,
+            delayed: counters.delayed,
+            acked: counters.acked,
+            expired: counters.expired,
+            dead_lettered: counters.dead_lettered,
+            dropped: counters.dropped,
+            purged: counters.purged,
+            redelivered: counters.redelivered,
+            dead: counters.dead,
+        }),
+        oldest_unsettled: view.oldest_unsettled,
+        oldest_stored_ms: view.oldest_stored.map(Millis::get),
+        backlog_bytes: view.backlog_bytes,
+        dead_letters: Some(v1::DeadLetterStats {
+            bytes: view.dead_letters.bytes,
+            oldest_expires_at_ms: view.dead_letters.next_expiry.map(Millis::get),
+            full: view.dead_letters.is_full,
+        }),
+        group: group.get(),
+        shards: Vec::new(),
+    }
+}

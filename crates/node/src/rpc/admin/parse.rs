@@ -1,0 +1,233 @@
+//! Validates the fields of `quorate.v1.Admin` requests and converts them to the types of the state machine.
+
+use quorate_machine::{
+    BacklogLimit, Backoff, DeadLetterLimits, SeekTo, Start, SubscriptionConfig, SubscriptionKind,
+    TopicConfig, WhenFull,
+};
+use quorate_types::{HeaderMatch, MatchRule, Millis, Refusal, Selector};
+use quorate_wire as wire;
+use quorate_wire::v1::{self, backoff::Kind};
+use std::time::Duration;
+
+/// Validates a topic's configuration.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the name of the alternate topic is invalid.
+pub(crate) fn parse_topic_config(config: Option<v1::TopicConfig>) -> Result<TopicConfig, Refusal> {
+    let config = config.unwrap_or_default();
+    let alternate = Some(&config.alternate_topic).filter(|name| !name.is_empty());
+    Ok(TopicConfig {
+        retention_age: config.retention_ms.map(Duration::from_millis),
+        retention_bytes: config.retention_bytes,
+        ttl: config.ttl_ms.map(Duration::from_millis),
+        alternate_topic: alternate.map(|name| wire::topic(name)).transpose()?,
+        message_id_window: config.message_id_window_ms.map(Duration::from_millis),
+        compacted: config.compacted,
+        spread_by_key: config.spread_by_key,
+    })
+}
+
+/// Parses the subject filter and header conditions of a binding.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the filter or the header conditions are invalid.
+pub(crate) fn parse_selector(binding: &v1::Binding) -> Result<Selector, Refusal> {
+    let headers = |wanted: &v1::HeaderMatch| {
+        let rule = match v1::MatchRule::try_from(wanted.rule) {
+            Ok(v1::MatchRule::Unspecified | v1::MatchRule::All) => MatchRule::All,
+            Ok(v1::MatchRule::Any) => MatchRule::Any,
+            Err(_) => {
+                return Err(Refusal::invalid(format!(
+                    "unknown header match rule {}: choose all or any",
+                    wanted.rule
+                )));
+            }
+        };
+        let pairs = wanted.headers.iter().map(|header| (header.name.clone(), header.value.clone()));
+        HeaderMatch::new(rule, pairs).map_err(Refusal::invalid)
+    };
+    Ok(Selector {
+        filter: wire::filter(&binding.filter)?,
+        headers: binding.headers.as_ref().map(headers).transpose()?,
+    })
+}
+
+/// Validates a subscription's configuration and fills in the defaults.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the kind or the `when_full` policy is unknown to this version, or the name of the dead-letter
+/// topic is invalid.
+pub(crate) fn parse_subscription_config(
+    config: Option<v1::SubscriptionConfig>,
+) -> Result<SubscriptionConfig, Refusal> {
+    let (config, default) = (config.unwrap_or_default(), SubscriptionConfig::default());
+    let dead_letters = Some(&config.dead_letter_topic).filter(|name| !name.is_empty());
+    let kind = parse_kind(config.kind)?;
+    Ok(SubscriptionConfig {
+        kind,
+        lease_timeout: match config.lease_timeout_ms {
+            0 => default.lease_timeout,
+            ms => Duration::from_millis(ms),
+        },
+        max_attempts: config.max_attempts,
+        backoff: config.backoff.and_then(|backoff| backoff.kind).map_or(default.backoff, parse_backoff),
+        dead_letter_topic: dead_letters.map(|name| wire::topic(name)).transpose()?,
+        dead_letters: config.dead_letters.map_or(default.dead_letters, parse_dead_letter_limits),
+        dead_letter_expired: config.dead_letter_expired,
+        backlog: config.backlog.map(parse_backlog_limit).transpose()?.unwrap_or_default(),
+        priorities: config.priorities,
+    })
+}
+
+fn parse_dead_letter_limits(limits: v1::DeadLetterLimits) -> DeadLetterLimits {
+    let default = DeadLetterLimits::default();
+    DeadLetterLimits {
+        age: limits.age_ms.map_or(default.age, Duration::from_millis),
+        messages_max: limits.messages_max.unwrap_or(default.messages_max),
+        bytes_max: limits.bytes_max.unwrap_or(default.bytes_max),
+    }
+}
+
+fn parse_backlog_limit(limit: v1::BacklogLimit) -> Result<BacklogLimit, Refusal> {
+    let when_full = match v1::WhenFull::try_from(limit.when_full) {
+        Ok(v1::WhenFull::Unspecified | v1::WhenFull::RejectPublish) => WhenFull::RejectPublish,
+        Ok(v1::WhenFull::DropOldest) => WhenFull::DropOldest,
+        Ok(v1::WhenFull::DeadLetterOldest) => WhenFull::DeadLetterOldest,
+        Err(_) => {
+            let text = format!(
+                "unknown policy {} for a full backlog: choose one that this version supports",
+                limit.when_full
+            );
+            return Err(Refusal::invalid(text));
+        }
+    };
+    Ok(BacklogLimit { messages_max: limit.messages_max, bytes_max: limit.bytes_max, when_full })
+}
+
+fn parse_kind(kind: i32) -> Result<SubscriptionKind, Refusal> {
+    match v1::SubscriptionKind::try_from(kind) {
+        Ok(v1::SubscriptionKind::Unspecified | v1::SubscriptionKind::Shared) => Ok(SubscriptionKind::Shared),
+        Ok(v1::SubscriptionKind::Exclusive) => Ok(SubscriptionKind::Exclusive),
+        Ok(v1::SubscriptionKind::Failover) => Ok(SubscriptionKind::Failover),
+        Ok(v1::SubscriptionKind::KeyShared) => Ok(SubscriptionKind::KeyShared),
+        Err(_) => {
+            let text = format!("unknown subscription kind {kind}: choose one that this version supports");
+            Err(Refusal::invalid(text))
+        }
+    }
+}
+
+fn parse_backoff(kind: Kind) -> Backoff {
+    let ms = Duration::from_millis;
+    match kind {
+        Kind::FixedMs(0) => Backoff::None,
+        Kind::FixedMs(delay) => Backoff::Fixed { delay: ms(delay) },
+        Kind::Linear(b) => Backoff::Linear { step: ms(b.step_ms), max: ms(b.max_ms) },
+        Kind::Exponential(b) => Backoff::Exponential { first: ms(b.first_ms), max: ms(b.max_ms) },
+    }
+}
+
+pub(crate) fn parse_start(start: Option<v1::Start>) -> Start {
+    match start.and_then(|start| start.from) {
+        None => Start::Latest,
+        Some(v1::start::From::Offset(offset)) => Start::Offset(offset),
+        Some(v1::start::From::TimeMs(ms)) => Start::Time(Millis::new(ms)),
+    }
+}
+
+/// Parses the target of a seek. No target means the end of the topics.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the name of the mark is invalid.
+pub(crate) fn parse_seek(to: Option<&v1::seek_subscription_request::To>) -> Result<SeekTo, Refusal> {
+    use v1::seek_subscription_request::To;
+    Ok(match to {
+        None => SeekTo::Start(Start::Latest),
+        Some(To::Offset(offset)) => SeekTo::Start(Start::Offset(*offset)),
+        Some(To::TimeMs(ms)) => SeekTo::Start(Start::Time(Millis::new(*ms))),
+        Some(To::Mark(name)) => SeekTo::Mark(wire::mark(name)?),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rpc::admin::convert::{binding_to_proto, subscription_config_to_proto, topic_config_to_proto};
+    use bytes::Bytes;
+    use quorate_machine::BindingView;
+
+    #[test]
+    fn subscription_config_round_trips() {
+        let ms = Duration::from_millis;
+        let backoffs = [
+            Backoff::None,
+            Backoff::Fixed { delay: ms(5) },
+            Backoff::Linear { step: ms(5), max: ms(50) },
+            Backoff::Exponential { first: ms(5), max: ms(50) },
+        ];
+        let policies =
+            [WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterOldest, WhenFull::DropOldest];
+        for (backoff, when_full) in backoffs.into_iter().zip(policies) {
+            let backlog = BacklogLimit { messages_max: Some(8), bytes_max: Some(1 << 40), when_full };
+            let config = SubscriptionConfig {
+                lease_timeout: ms(7),
+                max_attempts: Some(3),
+                backoff,
+                dead_letter_topic: Some(wire::topic("dead").unwrap()),
+                dead_letters: DeadLetterLimits { age: ms(8), messages_max: 0, bytes_max: 1 << 40 },
+                dead_letter_expired: true,
+                backlog,
+                priorities: true,
+                kind: SubscriptionKind::Failover,
+            };
+            assert_eq!(parse_subscription_config(Some(subscription_config_to_proto(&config))), Ok(config));
+        }
+        assert_eq!(parse_subscription_config(None), Ok(SubscriptionConfig::default()));
+        let wrong = v1::SubscriptionConfig { dead_letter_topic: ".".to_owned(), ..Default::default() };
+        assert!(parse_subscription_config(Some(wrong)).is_err());
+        let backlog = Some(v1::BacklogLimit { when_full: 9, ..Default::default() });
+        assert!(
+            parse_subscription_config(Some(v1::SubscriptionConfig { backlog, ..Default::default() }))
+                .is_err()
+        );
+    }
+
+    #[test]
+    fn topic_config_round_trips() {
+        let config = TopicConfig {
+            ttl: Some(Duration::from_millis(9)),
+            retention_age: Some(Duration::from_millis(7)),
+            retention_bytes: Some(8),
+            alternate_topic: Some(wire::topic("rest").unwrap()),
+            message_id_window: Some(Duration::from_millis(6)),
+            compacted: true,
+            spread_by_key: true,
+        };
+        for config in [config, TopicConfig::default()] {
+            assert_eq!(parse_topic_config(Some(topic_config_to_proto(&config))), Ok(config));
+        }
+        let wrong = v1::TopicConfig { alternate_topic: ".".to_owned(), ..Default::default() };
+        assert!(parse_topic_config(Some(wrong)).is_err());
+    }
+
+    #[test]
+    fn binding_selector_round_trips() {
+        let filter = wire::filter("a.*").unwrap();
+        let pairs = [("k".to_owned(), Bytes::from_static(&[0, 255])), ("j".to_owned(), Bytes::new())];
+        let wanted = [MatchRule::All, MatchRule::Any].map(|rule| HeaderMatch::new(rule, pairs.clone()).ok());
+        for headers in [None].into_iter().chain(wanted) {
+            let selector = Selector { filter: filter.clone(), headers };
+            let view = BindingView {
+                topic: wire::topic("t").unwrap(),
+                subscription: wire::subscription("s").unwrap(),
+                selector: selector.clone(),
+            };
+            assert_eq!(parse_selector(&binding_to_proto(&view)), Ok(selector));
+        }
+        let rule = |rule| v1::HeaderMatch { rule, headers: vec![v1::Header::default()] };
+        for headers in [rule(9), rule(0), v1::HeaderMatch::default()] {
+            let wrong = v1::Binding { headers: Some(headers), ..Default::default() };
+            assert!(parse_selector(&wrong).is_err());
+        }
+    }
+}

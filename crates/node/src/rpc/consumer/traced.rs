@@ -1,0 +1,61 @@
+//! Records trace spans for a consumer's traced messages, from delivery to settlement.
+
+use crate::data::delivery::MessageRun;
+use crate::data::gateway::Gateway;
+use crate::observe::traces::{Kind, Spans};
+use quorate_types::{Millis, TraceParent};
+use quorate_wire::v1;
+use std::collections::BTreeMap;
+
+/// Maximum number of traced messages that are tracked per consumer. Further messages get a delivery span but no settle
+/// span.
+const TRACKED_MAX: usize = 1_024;
+
+/// The trace context of each traced message that the consumer holds, by position.
+#[derive(Default)]
+pub(super) struct TracedMessages(BTreeMap<u64, TraceParent>);
+
+impl TracedMessages {
+    /// Records a delivery span for each traced message, and remembers the message for its settle span.
+    pub(super) fn deliver(&mut self, gateway: &Gateway, first_position: u64, piece: &MessageRun) {
+        let traces = gateway.traces();
+        if traces.is_off() {
+            return;
+        }
+        for (position, message) in (first_position..).zip(&piece.run.messages) {
+            let Some(parent) = traces.sampled_parent(message) else { continue };
+            if let Some(mut span) = traces.begin(Kind::Deliver, parent) {
+                span.backdate(Millis::new(piece.run.timestamp_ms));
+                span.set_str("messaging.destination.name", &piece.run.topic);
+                span.set_u64(
+                    "messaging.message.offset",
+                    piece.run.first_offset + (position - first_position),
+                );
+            }
+            if self.0.len() < TRACKED_MAX {
+                self.0.insert(position, parent);
+            }
+        }
+    }
+
+    /// Starts a settle span for each traced message that the settlements cover.
+    pub(super) fn settle(&mut self, gateway: &Gateway, given: &[v1::Settlement]) -> Spans {
+        let mut spans = Spans::default();
+        if self.0.is_empty() {
+            return spans;
+        }
+        for settlement in given.iter().filter(|s| s.first <= s.last && s.verdict() != v1::Verdict::Extend) {
+            let positions: Vec<u64> =
+                self.0.range(settlement.first..=settlement.last).map(|(position, _)| *position).collect();
+            for position in positions {
+                let span =
+                    self.0.remove(&position).and_then(|parent| gateway.traces().begin(Kind::Settle, parent));
+                spans.push(span.map(|mut span| {
+                    span.set_str("quorate.verdict", settlement.verdict().as_str_name());
+                    span
+                }));
+            }
+        }
+        spans
+    }
+}

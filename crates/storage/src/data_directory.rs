@@ -1,0 +1,69 @@
+//! Operations on a data directory that is not open: detecting a node's data, and moving it aside.
+
+use crate::departed_groups::DEPARTED_GROUPS_FILE;
+use crate::disk::Disk;
+use crate::error::{StorageError, io};
+use crate::log::{self, DAMAGED, UNSYNCED};
+use crate::shared::STORE_BROKEN;
+use crate::snapshot;
+use quorate_types::simulation;
+
+/// The names that this crate uses in the data directory. Each may also appear with the suffix `.tmp`.
+const DATA_NAMES: [&str; 7] =
+    [log::DIR, DAMAGED, UNSYNCED, STORE, STORE_BROKEN, snapshot::DIR, DEPARTED_GROUPS_FILE];
+/// The directory of the row store. The implementation of [`OpenStore`] must use this name.
+const STORE: &str = "store";
+/// The name prefix of row stores that were moved aside.
+const STORE_ASIDE_PREFIX: &str = "store.aside-";
+/// The name prefix of the directories into which [`set_aside`] moves data.
+const ASIDE: &str = "aside-";
+
+/// Returns true if `name` belongs to this crate. Other names must be left alone: for example, the root of a volume has
+/// a `lost+found` directory that only root may move.
+fn is_data(name: &str) -> bool {
+    DATA_NAMES.contains(&name.strip_suffix(".tmp").unwrap_or(name)) || name.starts_with(STORE_ASIDE_PREFIX)
+}
+
+/// Returns true if the data directory contains data of a node, including data that was moved aside. If it does and the
+/// identity file is missing, the node must not start as a new node.
+///
+/// # Errors
+/// Fails if the directory cannot be listed.
+pub async fn has_data(disk: &dyn Disk) -> Result<bool, StorageError> {
+    let found = disk.list("").await.map_err(io("listing", "the data directory"))?;
+    Ok(found.iter().any(|name| is_data(name) || name.starts_with(ASIDE)))
+}
+
+/// Returns the first name of the form `aside-N` that does not exist in the data directory.
+///
+/// # Errors
+/// Fails if the directory cannot be listed.
+pub async fn unused_aside_name(disk: &dyn Disk) -> Result<String, StorageError> {
+    let found = disk.list("").await.map_err(io("listing", "the data directory"))?;
+    let mut number = 1_u64;
+    while found.contains(&format!("{ASIDE}{number}")) {
+        number += 1;
+    }
+    Ok(format!("{ASIDE}{number}"))
+}
+
+/// Moves the log, the row store, the snapshots and the marker files into the directory `aside`. Deletes nothing, and
+/// does not move other files such as the identity file. The storage must not be open.
+///
+/// An interrupted move must be repeated with the same name before the storage is opened, because a partly moved log
+/// looks damaged.
+///
+/// # Errors
+/// Fails if a disk operation fails.
+pub async fn set_aside(disk: &dyn Disk, aside: &str) -> Result<(), StorageError> {
+    simulation::reached("quarantine");
+    disk.create_dir(aside).await.map_err(io("creating", aside))?;
+    let found = disk.list("").await.map_err(io("listing", "the data directory"))?;
+    for name in found.iter().filter(|name| is_data(name)) {
+        disk.rename(name, &format!("{aside}/{name}")).await.map_err(io("renaming", name))?;
+    }
+    for dir in [aside, ""] {
+        disk.sync_dir(dir).await.map_err(io("syncing", dir))?;
+    }
+    Ok(())
+}

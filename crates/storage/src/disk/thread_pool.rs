@@ -1,0 +1,87 @@
+//! A minimal thread pool for blocking file system calls. Apart from the row store's, these are the only threads of this
+//! crate.
+
+use futures::future::BoxFuture;
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use tokio::sync::oneshot;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+#[derive(Default)]
+struct Queue {
+    jobs: VecDeque<Job>,
+    closed: bool,
+}
+
+/// A FIFO queue of jobs and the threads that run them. When the pool is dropped, the threads finish the queued jobs and
+/// exit.
+pub(super) struct ThreadPool {
+    shared: Arc<(Mutex<Queue>, Condvar)>,
+    /// The lock file of the data directory. Each job holds a reference, so that the directory stays locked until the
+    /// last write has finished. Joining the threads instead would block the caller of `drop` on a stalled disk.
+    directory_lock: Arc<File>,
+}
+
+impl ThreadPool {
+    pub(super) fn start(name: &str, threads: usize, directory_lock: Arc<File>) -> io::Result<Self> {
+        let pool = Self { shared: Arc::default(), directory_lock };
+        for _ in 0..threads {
+            let shared = Arc::clone(&pool.shared);
+            // The jobs have shallow call stacks. 256 KiB is enough even for a debug build.
+            std::thread::Builder::new()
+                .name(name.to_owned())
+                .stack_size(256 << 10)
+                .spawn(move || run(&shared))?;
+        }
+        Ok(pool)
+    }
+
+    /// Queues `call` and returns a future of its result. The call happens even if the future is dropped.
+    pub(super) fn call<T, F>(&self, call: F) -> BoxFuture<'static, io::Result<T>>
+    where
+        T: Send + 'static,
+        F: FnOnce() -> io::Result<T> + Send + 'static,
+    {
+        let (answer, wait) = oneshot::channel();
+        let directory_lock = Arc::clone(&self.directory_lock);
+        let job: Job = Box::new(move || {
+            let result = call();
+            drop(directory_lock);
+            // The caller may have dropped the future, in which case the result is discarded.
+            let _ = answer.send(result);
+        });
+        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).jobs.push_back(job);
+        self.shared.1.notify_one();
+        Box::pin(
+            async move { wait.await.unwrap_or_else(|_| Err(io::Error::other("the disk thread exited"))) },
+        )
+    }
+}
+
+impl Drop for ThreadPool {
+    fn drop(&mut self) {
+        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).closed = true;
+        self.shared.1.notify_all();
+    }
+}
+
+fn run(shared: &(Mutex<Queue>, Condvar)) {
+    let (queue, wake) = shared;
+    loop {
+        let mut guard = queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let job = loop {
+            if let Some(job) = guard.jobs.pop_front() {
+                break job;
+            }
+            if guard.closed {
+                return;
+            }
+            guard = wake.wait(guard).unwrap_or_else(PoisonError::into_inner);
+        };
+        drop(guard);
+        job();
+    }
+}

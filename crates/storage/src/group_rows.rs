@@ -1,0 +1,273 @@
+//! One group's data in the row store: its checkpoint metadata, its rows and its live blocks.
+//!
+//! Rows are stored under a *generation* number. Installing a snapshot writes the new rows under the next generation and
+//! then switches to it in one atomic step. A row that is too large for one value of the store is split into *parts*. A
+//! block is *live* while the state machine still needs its payloads; the store has one key for each live block.
+
+use crate::envelope::{Encoder, Malformed, unseal};
+use crate::error::StorageError;
+use crate::log::Slot;
+use crate::snapshot::Row;
+use crate::store::{Change, Key, Pair, Store, StoreError, VALUE_BYTES_MAX, parse_row_key, parts_of, row_key};
+use quorate_types::{GroupId, LogId};
+use std::collections::{BTreeMap, BTreeSet};
+use thiserror::Error;
+
+const VERSION: u8 = 1;
+/// Approximate batch size for scans and writes that need not be atomic.
+const STEP_BYTES: usize = 1 << 20;
+/// Maximum length of a row key, chosen so that the escaped key stays below the store's limit.
+pub(crate) const ROW_KEY_BYTES_MAX: usize = 1 << 10;
+/// Maximum length of `meta`, which must fit in one value of the store together with the other fields.
+pub(crate) const META_BYTES_MAX: usize = VALUE_BYTES_MAX - 256;
+
+/// A failure to read the rows of a group. Both variants cause the store to be rebuilt.
+#[derive(Debug, Error)]
+pub(crate) enum GroupRowsError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{0}")]
+    Rows(#[from] Malformed),
+}
+
+impl GroupRowsError {
+    pub(crate) fn into_storage_error(self, group: GroupId) -> StorageError {
+        match self {
+            Self::Store(error) => error.into(),
+            Self::Rows(reason) => StorageError::Rows { group, reason },
+        }
+    }
+}
+
+/// The checkpoint metadata of one group, and the operations on its rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GroupRows {
+    /// The last entry whose effects are included in the rows.
+    pub(crate) applied: Option<LogId>,
+    pub(crate) meta: Option<Vec<u8>>,
+    /// The generation of the current rows. Installing a snapshot increments it.
+    pub(crate) generation: u64,
+    /// The last entry of the snapshot that started this generation. The log must be purged up to this entry.
+    pub(crate) installed: Option<LogId>,
+    /// Whether the group was removed. A group that is created again gets a new `GroupRows`.
+    pub(crate) removed: bool,
+    /// The number of parts of each row that has more than one, by row key.
+    part_counts: BTreeMap<Vec<u8>, u16>,
+    /// The rows that were read at startup, held until the replica takes them.
+    preloaded: Option<Vec<Row>>,
+}
+
+impl GroupRows {
+    /// Creates an empty generation.
+    pub(crate) fn with_generation(generation: u64) -> Self {
+        Self { generation, ..Self::default() }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        Encoder::new(VERSION)
+            .log_id(self.applied)
+            .log_id(self.installed)
+            .u64(self.generation)
+            .optional(self.meta.as_deref())
+            .seal()
+    }
+
+    pub(crate) fn decode(value: &[u8]) -> Result<Self, Malformed> {
+        let mut fields = unseal(value, VERSION)?;
+        let group_rows = Self {
+            applied: fields.log_id()?,
+            installed: fields.log_id()?,
+            generation: fields.u64()?,
+            meta: fields.optional()?.map(<[u8]>::to_vec),
+            removed: false,
+            part_counts: BTreeMap::new(),
+            preloaded: None,
+        };
+        fields.end()?;
+        Ok(group_rows)
+    }
+
+    /// Returns the change that stores this checkpoint metadata for `group`.
+    pub(crate) fn metadata_change(&self, group: GroupId) -> Change {
+        (Key::Applied(group).encode(), Some(self.encode()))
+    }
+
+    /// Reads a group's checkpoint metadata. Returns `None` if the group has no checkpoint.
+    pub(crate) async fn load(store: &dyn Store, group: GroupId) -> Result<Option<Self>, GroupRowsError> {
+        let value = store.get(Key::Applied(group).encode()).await?;
+        Ok(value.map(|value| Self::decode(&value)).transpose()?)
+    }
+
+    /// Returns the changes that set a row, or delete it if `value` is `None`.
+    pub(crate) fn row_changes(&mut self, group: GroupId, key: &[u8], value: Option<&[u8]>) -> Vec<Change> {
+        let parts = value.map(parts_of).unwrap_or_default();
+        let count = u16::try_from(parts.len()).unwrap_or(u16::MAX);
+        let before = if count > 1 {
+            self.part_counts.insert(key.to_vec(), count)
+        } else {
+            self.part_counts.remove(key)
+        };
+        let part = |(number, part): (usize, &&[u8])| {
+            let sealed = Encoder::new(VERSION).u32(u32::from(count)).bytes(part).seal();
+            (row_key(group, self.generation, key, u16::try_from(number).unwrap_or(u16::MAX)), Some(sealed))
+        };
+        let mut changes: Vec<Change> = parts.iter().enumerate().map(part).collect();
+        changes.extend(
+            (count..before.unwrap_or(1)).map(|part| (row_key(group, self.generation, key, part), None)),
+        );
+        changes
+    }
+
+    /// Reads every row when the storage is opened, so that a damaged row store is found and rebuilt in the same start.
+    pub(crate) async fn preload(&mut self, store: &dyn Store, group: GroupId) -> Result<(), GroupRowsError> {
+        self.preloaded = Some(self.read_rows(store, group).await?);
+        Ok(())
+    }
+
+    /// Takes the rows that [`GroupRows::preload`] read. Returns them only once, because they do not reflect later
+    /// changes.
+    pub(crate) fn take_preloaded(&mut self) -> Option<Vec<Row>> {
+        self.preloaded.take()
+    }
+
+    /// Reads all rows, and deletes parts that no longer belong to a row.
+    pub(crate) async fn read_rows(
+        &mut self,
+        store: &dyn Store,
+        group: GroupId,
+    ) -> Result<Vec<Row>, GroupRowsError> {
+        let mut rows: Vec<Row> = Vec::new();
+        let (mut from, to) =
+            (Key::Rows(group, self.generation).encode(), Key::Rows(group, self.generation + 1).encode());
+        let (mut next_part, mut parts, mut orphans) = (0, 0, Vec::new());
+        // Assigned to `self` only after all rows are read, because the caller may cancel this future.
+        let mut part_counts = BTreeMap::new();
+        loop {
+            let page = store.scan(from, to.clone(), STEP_BYTES).await?;
+            let Some((last, _)) = page.last() else { break };
+            from = next_key(last);
+            for (key, value) in page {
+                let (row, part) = parse_row_key(group, self.generation, &key).ok_or(Malformed::Field)?;
+                let mut fields = unseal(&value, VERSION)?;
+                let (count, bytes) = (fields.u32()?, fields.bytes()?);
+                fields.end()?;
+                if part == 0 {
+                    check_complete(next_part, parts)?;
+                    (next_part, parts) = (1, count);
+                    if let Some(count) = u16::try_from(count).ok().filter(|count| *count > 1) {
+                        part_counts.insert(row.clone(), count);
+                    }
+                    rows.push(Row { key: row, value: bytes.to_vec() });
+                } else if let Some(current) =
+                    rows.last_mut().filter(|current| current.key == row && u32::from(part) < parts)
+                {
+                    if u32::from(part) != next_part || count != parts {
+                        return Err(Malformed::Length.into());
+                    }
+                    next_part += 1;
+                    current.value.extend_from_slice(bytes);
+                } else {
+                    orphans.push((key, None));
+                }
+            }
+        }
+        check_complete(next_part, parts)?;
+        self.part_counts = part_counts;
+        if !orphans.is_empty() {
+            store.apply(orphans).await?;
+        }
+        Ok(rows)
+    }
+}
+
+/// Checks that all parts of the previous row were read.
+fn check_complete(next_part: u32, parts: u32) -> Result<(), Malformed> {
+    if next_part == parts { Ok(()) } else { Err(Malformed::Length) }
+}
+
+/// Returns the smallest key that is greater than `key`.
+fn next_key(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+/// Returns the change that records a block as live. Only the existence of the key matters: the stored location may be
+/// out of date, and the log has the current one.
+pub(crate) fn put_live_block(group: GroupId, index: u64, slot: &Slot) -> Change {
+    let (segment, offset) = slot.location.map_or((0, 0), |location| (location.segment, location.offset));
+    let value =
+        Encoder::new(VERSION).u64(segment).u64(offset).u32(slot.len).u32(slot.crc).u64(slot.term).seal();
+    (Key::LiveBlock(group, index).encode(), Some(value))
+}
+
+/// Returns the change that removes a block from the live blocks.
+pub(crate) fn delete_live_block(group: GroupId, index: u64) -> Change {
+    (Key::LiveBlock(group, index).encode(), None)
+}
+
+/// Returns the indexes of the entries whose blocks are recorded as live.
+pub(crate) async fn live_blocks(store: &dyn Store, group: GroupId) -> Result<BTreeSet<u64>, GroupRowsError> {
+    let (mut from, to) =
+        (Key::LiveBlock(group, 0).encode(), next_key(&Key::LiveBlock(group, u64::MAX).encode()));
+    let mut found = BTreeSet::new();
+    loop {
+        let page = store.scan(from, to.clone(), STEP_BYTES).await?;
+        let Some((last, _)) = page.last() else { return Ok(found) };
+        from = next_key(last);
+        for (key, value) in &page {
+            unseal(value, VERSION)?;
+            found.insert(Key::index_of(key).ok_or(Malformed::Field)?);
+        }
+    }
+}
+
+/// Returns the groups that have at least one key in the store.
+pub(crate) async fn groups(store: &dyn Store) -> Result<Vec<GroupId>, GroupRowsError> {
+    let (mut from, to) = Key::all_groups();
+    let mut found = Vec::new();
+    while let Some((key, _)) = store.scan(from, to.clone(), 1).await?.into_iter().next() {
+        let group = Key::group_of(&key).ok_or(Malformed::Field)?;
+        found.push(group);
+        from = Key::GroupEnd(group).encode();
+    }
+    Ok(found)
+}
+
+/// Deletes all keys in `from..to`, in batches.
+pub(crate) async fn clear(store: &dyn Store, from: Vec<u8>, to: Vec<u8>) -> Result<(), StoreError> {
+    loop {
+        let page: Vec<Pair> = store.scan(from.clone(), to.clone(), STEP_BYTES).await?;
+        if page.is_empty() {
+            return Ok(());
+        }
+        store.apply(page.into_iter().map(|(key, _)| (key, None)).collect()).await?;
+    }
+}
+
+/// Removes the rows of every generation but the current one.
+pub(crate) async fn clear_other_generations(
+    store: &dyn Store,
+    group: GroupId,
+    group_rows: &GroupRows,
+) -> Result<(), StoreError> {
+    clear(store, Key::Rows(group, 0).encode(), Key::Rows(group, group_rows.generation).encode()).await?;
+    clear(store, Key::Rows(group, group_rows.generation + 1).encode(), Key::Removed(group).encode()).await
+}
+
+/// Writes `rows` in batches under the generation of `group_rows`, which must not be in use yet.
+pub(crate) async fn write_rows(
+    store: &dyn Store,
+    group: GroupId,
+    group_rows: &mut GroupRows,
+    rows: &[Row],
+) -> Result<(), StoreError> {
+    let (mut changes, mut bytes) = (Vec::new(), 0);
+    for row in rows {
+        changes.extend(group_rows.row_changes(group, &row.key, Some(&row.value)));
+        bytes += row.key.len() + row.value.len();
+        if bytes >= STEP_BYTES {
+            store.apply(std::mem::take(&mut changes)).await?;
+            bytes = 0;
+        }
+    }
+    if changes.is_empty() { Ok(()) } else { store.apply(changes).await }
+}

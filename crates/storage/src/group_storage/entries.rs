@@ -1,0 +1,165 @@
+//! A group's Raft log and vote.
+
+use super::GroupStorage;
+use crate::error::StorageError;
+use crate::log::record::Kind;
+use crate::log::{DurableCallback, GroupLog, QueuedRecord, Record, check_len};
+use bytes::Bytes;
+use quorate_types::{LogId, simulation};
+
+impl GroupStorage {
+    /// Appends entries, which must directly follow the last entry. They are readable on return. The writer task calls
+    /// `done` when they and all records queued before them are durable.
+    ///
+    /// The write queue has no limit of its own. It stays bounded because openraft waits for `done`.
+    ///
+    /// # Errors
+    /// A refusal if an entry has the wrong index or is too large. In that case nothing is appended and `done` is not
+    /// called.
+    pub fn append(&self, records: Vec<Record>, done: DurableCallback) -> Result<(), StorageError> {
+        self.shared.log.append(self.id, records, done)
+    }
+
+    /// Replaces the group's vote. Durable on return, and ordered with the appends.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn save_vote(&self, vote: Vec<u8>) -> Result<(), StorageError> {
+        check_len(self.id, "a vote", vote.len())?;
+        let id = self.id;
+        self.shared
+            .log
+            .change(|state| {
+                state.groups.entry(id).or_default().metadata.vote = Some(vote.clone());
+                if simulation::bug_enabled("forget the vote") {
+                    return Ok(None);
+                }
+                Ok(Some(QueuedRecord::new(Kind::Vote, id, LogId::default(), vote.into())))
+            })
+            .await
+    }
+
+    /// Returns the latest vote. Falls back to the vote of an earlier replica of this group that was removed from this
+    /// disk.
+    #[must_use]
+    pub fn vote(&self) -> Option<Vec<u8>> {
+        let own = self.inspect(|group| group.metadata.vote.clone()).flatten();
+        own.or_else(|| self.shared.departed_groups().get(&self.id)?.vote.clone())
+    }
+
+    /// Returns the last log ID of an earlier replica of this group on this disk, as long as the current log has not
+    /// reached it. Until then, the replica must neither stand for election nor vote for a candidate whose log is older
+    /// than this ID. Entries may have been committed because this disk stored them (Raft §5.4.1).
+    #[must_use]
+    pub fn catch_up_target(&self) -> Option<LogId> {
+        self.shared.catch_up_target(self.id)
+    }
+
+    /// Returns the ID of the last entry, or the purge point if no entry follows it.
+    #[must_use]
+    pub fn last(&self) -> Option<LogId> {
+        self.inspect(|group| group.metadata.last).flatten()
+    }
+
+    /// Returns the purge point: the ID of the last purged entry.
+    #[must_use]
+    pub fn purged(&self) -> Option<LogId> {
+        self.inspect(|group| group.metadata.purged).flatten()
+    }
+
+    /// Returns the index of the first unpurged entry, or the next index if the log is empty.
+    #[must_use]
+    pub fn first(&self) -> u64 {
+        self.inspect(GroupLog::first).unwrap_or(0)
+    }
+
+    /// Returns the last ID of each term among the unpurged entries in `from..=to`. Does not read from disk.
+    #[must_use]
+    pub fn last_of_terms(&self, from: u64, to: u64) -> Vec<LogId> {
+        self.inspect(|group| group.last_of_terms(from, to)).unwrap_or_default()
+    }
+
+    /// Returns the total size in bytes of the entries after `index`.
+    #[must_use]
+    pub fn log_bytes_since(&self, index: u64) -> u64 {
+        self.inspect(|group| group.bytes_since(index)).unwrap_or(0)
+    }
+
+    /// Removes the entries after `last`, or all unpurged entries if `last` is `None`. Does nothing if `last` is at or
+    /// beyond the end of the log. Durable on return.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn truncate_after(&self, last: Option<u64>) -> Result<(), StorageError> {
+        self.change_log(Kind::Truncate, |group| {
+            let before = group.metadata.last;
+            let released = group.truncate_after(last);
+            (group.metadata.last != before).then_some(released)
+        })
+        .await
+    }
+
+    /// Purges the entries up to and including `upto`. Live blocks stay readable through [`GroupStorage::entry`].
+    /// Durable on return. Call this only after a snapshot that covers the entries is durable.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn purge(&self, upto: LogId) -> Result<(), StorageError> {
+        self.change_log(Kind::Purge, |group| {
+            let newer = group.metadata.purged.is_none_or(|purged| purged.index < upto.index);
+            newer.then(|| group.purge(upto))
+        })
+        .await
+    }
+
+    /// Reads consecutive unpurged entries in `from..to_exclusive`, up to a total of `bytes_max` bytes. If the first
+    /// entry exists, it is returned even if it is larger than that.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn read(
+        &self,
+        from: u64,
+        to_exclusive: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Record>, StorageError> {
+        self.shared.log.read(self.id, from, to_exclusive, bytes_max).await
+    }
+
+    /// Reads the bytes of an entry. This also works for a purged entry whose block is live.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn entry(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
+        Ok(self.entry_record(index).await?.map(|record| record.bytes))
+    }
+
+    /// Like [`GroupStorage::entry`], but also returns the entry's ID.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn entry_record(&self, index: u64) -> Result<Option<Record>, StorageError> {
+        self.shared.log.entry(self.id, index).await
+    }
+
+    /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist or is damaged.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn readable_entry(&self, index: u64) -> Result<Option<Record>, StorageError> {
+        self.shared.log.readable_entry(self.id, index).await
+    }
+
+    /// Verifies the checksums of all entries after `index`, or of the whole log if `index` is `None`. Damaged entries
+    /// are then listed by [`Log::damaged`](crate::Log::damaged).
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn verify_after(&self, index: Option<u64>) -> Result<(), StorageError> {
+        let mut from = Some(index.map_or(0, |index| index + 1));
+        while let Some(index) = from {
+            from = self.shared.log.verify_step(self.id, index).await?;
+        }
+        Ok(())
+    }
+}

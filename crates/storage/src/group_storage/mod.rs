@@ -1,0 +1,132 @@
+//! The storage of one Raft group: its log entries, its rows and its snapshots.
+//!
+//! A *checkpoint* writes the changed rows of the state machine to the row store. A *block* is the message payloads of
+//! one log entry. A block stays *live*, and readable, after Raft has purged its entry, until a checkpoint drops it.
+
+mod checkpoints;
+mod entries;
+mod snapshots;
+
+pub use checkpoints::{Checkpoint, Recovered};
+
+use crate::error::StorageError;
+use crate::group_rows::{GroupRows, META_BYTES_MAX, ROW_KEY_BYTES_MAX};
+use crate::log::record::Kind;
+use crate::log::{GroupLog, Log, QueuedRecord, Released};
+use crate::shared::{Shared, SharedGroupRows};
+use quorate_types::GroupId;
+use std::sync::Arc;
+use tokio::sync::MutexGuard;
+use tokio::task::JoinError;
+
+/// A handle to a group's log, rows and snapshots. Clones share the same storage.
+///
+/// All async methods are cancel safe. A cancelled checkpoint, snapshot or install runs to completion in the background.
+/// Any other cancelled call either takes full effect or has no effect.
+///
+/// After the group is removed, checkpoints, snapshots and installs through older handles fail with
+/// [`StorageError::Closed`].
+#[derive(Clone)]
+pub struct GroupStorage {
+    id: GroupId,
+    shared: Arc<Shared>,
+    group_rows: SharedGroupRows,
+}
+
+impl GroupStorage {
+    pub(crate) fn new(id: GroupId, shared: Arc<Shared>, group_rows: SharedGroupRows) -> Self {
+        Self { id, shared, group_rows }
+    }
+
+    /// Returns the ID of the group.
+    #[must_use]
+    pub fn id(&self) -> GroupId {
+        self.id
+    }
+
+    fn inspect<T>(&self, inspect: impl FnOnce(&GroupLog) -> T) -> Option<T> {
+        self.shared.log.lock().groups.get(&self.id).map(inspect)
+    }
+
+    async fn change_log(
+        &self,
+        kind: Kind,
+        change: impl FnOnce(&mut GroupLog) -> Option<Released>,
+    ) -> Result<(), StorageError> {
+        let id = self.id;
+        self.shared
+            .log
+            .change(|state| {
+                let group = state.groups.entry(id).or_default();
+                let changed = change(group);
+                Ok(changed.map(|released| QueuedRecord::with_metadata(kind, id, &group.metadata, released)))
+            })
+            .await
+    }
+
+    /// Runs `work` in its own task, so that a cancelled caller cannot leave a partial install in memory. A panic or a
+    /// fatal error stops the storage.
+    async fn run_to_completion(
+        &self,
+        work: impl Future<Output = Result<(), StorageError>> + Send + 'static,
+    ) -> Result<(), StorageError> {
+        let shared = Arc::clone(&self.shared);
+        let work = tokio::spawn(async move {
+            let _guard = StopOnPanic(&shared.log);
+            shared.stop_if_fatal(work.await).await
+        });
+        // Unless the task panicked, joining fails only when the runtime shuts down.
+        let not_joined =
+            |error: JoinError| if error.is_panic() { StorageError::Panicked } else { StorageError::Closed };
+        work.await.map_err(not_joined)?
+    }
+
+    /// Locks the group's rows for a change. Fails if the group was removed: a snapshot may still be in progress at that
+    /// point, and its files would never be deleted.
+    async fn lock_rows(&self) -> Result<MutexGuard<'_, GroupRows>, StorageError> {
+        let group_rows = self.group_rows.lock().await;
+        if group_rows.removed { Err(StorageError::Closed) } else { Ok(group_rows) }
+    }
+
+    fn check_sizes<'a>(
+        &self,
+        meta: &[u8],
+        keys: impl Iterator<Item = &'a Vec<u8>>,
+    ) -> Result<(), StorageError> {
+        let too_large = |what, len, max| StorageError::TooLarge { group: self.id, what, len, max };
+        if meta.len() > META_BYTES_MAX {
+            return Err(too_large("the meta of a checkpoint", meta.len(), META_BYTES_MAX));
+        }
+        let longest = keys.map(Vec::len).max().unwrap_or(0);
+        if longest > ROW_KEY_BYTES_MAX {
+            return Err(too_large("the key of a row", longest, ROW_KEY_BYTES_MAX));
+        }
+        Ok(())
+    }
+}
+
+/// Stops the storage if the task that holds this guard panics.
+struct StopOnPanic<'a>(&'a Log);
+
+impl Drop for StopOnPanic<'_> {
+    fn drop(&mut self) {
+        self.0.stop_if_panicking();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{SimDisk, SimStore, Storage, StorageOptions};
+
+    #[tokio::test]
+    async fn panic_in_a_checkpoint_or_install_stops_the_storage() {
+        let (disk, store) = (SimDisk::new(1).mount(), SimStore::new(1).mount());
+        let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
+        let group = storage.group(GroupId::new(1));
+        let result = group.run_to_completion(async { panic!("the change is half done") }).await;
+        assert!(matches!(result, Err(StorageError::Panicked)), "{result:?}");
+        assert!(matches!(storage.failed().borrow().as_deref(), Some(StorageError::Panicked)));
+        assert!(matches!(group.sync().await, Err(StorageError::Stopped(_))));
+    }
+}

@@ -1,0 +1,154 @@
+//! Writing a group's snapshots, and receiving and installing those of other replicas.
+
+use super::{GroupStorage, Recovered};
+use crate::error::StorageError;
+use crate::group_rows::{self, GroupRows};
+use crate::log::record::Kind;
+use crate::log::{GroupLog, Slot};
+use crate::snapshot::{self, Row, StoredSnapshot};
+use crate::store::Change;
+use bytes::Bytes;
+use quorate_types::LogId;
+use std::collections::BTreeMap;
+
+impl GroupStorage {
+    /// Writes a snapshot file and deletes the group's older ones. Durable on return.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn write_snapshot(
+        &self,
+        meta: Vec<u8>,
+        last: LogId,
+        rows: Vec<Row>,
+    ) -> Result<(), StorageError> {
+        let live =
+            self.inspect(|group| group.blocks_between(None, last.index).map(|(index, _)| index).collect());
+        let written = StoredSnapshot { last, meta, rows, live: live.unwrap_or_default() };
+        let this = self.clone();
+        self.run_to_completion(async move { this.try_write_snapshot(written).await }).await
+    }
+
+    async fn try_write_snapshot(&self, snapshot: StoredSnapshot) -> Result<(), StorageError> {
+        let _guard = self.lock_rows().await?;
+        // If the row store is lost, it is rebuilt from the snapshot and the log. So the durable log must reach the
+        // snapshot.
+        self.shared.log.barrier().await?;
+        snapshot::write(&*self.shared.disk, self.id, &snapshot).await?;
+        snapshot::remove(&*self.shared.disk, self.id, Some(snapshot.last)).await
+    }
+
+    /// Writes the last checkpoint as a snapshot, and purges the log up to it. Durable on return. Only for a group that
+    /// is not running.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn purge_to_checkpoint(&self) -> Result<(), StorageError> {
+        let Recovered { applied, meta, rows } = self.recovered().await?;
+        let Some((applied, meta)) = applied.zip(meta) else { return Ok(()) };
+        self.write_snapshot(meta, applied, rows).await?;
+        self.purge(applied).await
+    }
+
+    /// Returns the newest snapshot whose file is intact.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn snapshot(&self) -> Result<Option<StoredSnapshot>, StorageError> {
+        let _guard = self.group_rows.lock().await;
+        self.shared.stop_if_fatal(snapshot::newest(&*self.shared.disk, self.id).await).await
+    }
+
+    /// Returns the index and CRC-32C of the live blocks up to entry `upto` (`u64::MAX` for all), and of all blocks that
+    /// were received with a snapshot but are not installed yet.
+    #[must_use]
+    pub fn held_blocks(&self, upto: u64) -> Vec<(u64, u32)> {
+        let held = |group: &GroupLog| {
+            let mut held: BTreeMap<u64, u32> =
+                group.blocks_between(None, upto).map(|(index, slot)| (index, slot.crc)).collect();
+            held.extend(group.received().map(|(index, slot)| (index, slot.crc)));
+            held.into_iter().collect()
+        };
+        self.inspect(held).unwrap_or_default()
+    }
+
+    /// Queues a block that was received with a snapshot. It is durable after the next [`GroupStorage::sync`] or
+    /// [`GroupStorage::install`]. The install makes it part of the group.
+    ///
+    /// # Errors
+    /// A refusal if the block is too large. All other errors are fatal.
+    pub fn receive_block(&self, id: LogId, bytes: Bytes) -> Result<(), StorageError> {
+        self.shared.log.receive(self.id, id, bytes)
+    }
+
+    /// Waits until all previously appended entries and received blocks are durable.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn sync(&self) -> Result<(), StorageError> {
+        self.shared.log.barrier().await
+    }
+
+    /// Replaces the group's state with a snapshot. Atomic across a power cut, and durable on return.
+    ///
+    /// The rows are replaced and the log is purged up to `last`. Of the blocks up to `last`, exactly those in `live`
+    /// remain; each must be in the log or have been received. Entries after `last` remain only if the log agrees with
+    /// the snapshot at `last`.
+    ///
+    /// # Errors
+    /// [`StorageError::MissingBlock`], in which case nothing is changed. All errors that are not refusals are fatal.
+    pub async fn install(
+        &self,
+        meta: Vec<u8>,
+        last: LogId,
+        rows: Vec<Row>,
+        live: Vec<u64>,
+    ) -> Result<(), StorageError> {
+        let this = self.clone();
+        self.run_to_completion(async move { this.try_install(meta, last, rows, live).await }).await
+    }
+
+    async fn try_install(
+        &self,
+        meta: Vec<u8>,
+        last: LogId,
+        rows: Vec<Row>,
+        mut live: Vec<u64>,
+    ) -> Result<(), StorageError> {
+        self.check_sizes(&meta, rows.iter().map(|row| &row.key))?;
+        live.sort_unstable();
+        // While this lock is held, no checkpoint can release a received block.
+        let mut group_rows = self.lock_rows().await?;
+        let missing = self.inspect(|group| group.first_missing(&live)).unwrap_or(live.first().copied());
+        if let Some(index) = missing {
+            return Err(StorageError::MissingBlock { group: self.id, last, index });
+        }
+        let (disk, store) = (&*self.shared.disk, &*self.shared.store);
+        // First make the received blocks and the snapshot file durable, so that the rows can be rebuilt from them.
+        self.shared.log.barrier().await?;
+        let file = StoredSnapshot { last, meta: meta.clone(), rows, live: live.clone() };
+        snapshot::write(disk, self.id, &file).await?;
+        let generation = group_rows.generation + 1;
+        let mut next = GroupRows::with_generation(generation);
+        group_rows::write_rows(store, self.id, &mut next, &file.rows).await?;
+        next.applied = Some(last);
+        next.installed = Some(last);
+        next.meta = Some(meta);
+        // This atomic write is the commit point of the install.
+        let mut commit: Vec<Change> = group_rows::live_blocks(store, self.id)
+            .await
+            .map_err(|error| error.into_storage_error(self.id))?
+            .into_iter()
+            .filter(|index| live.binary_search(index).is_err())
+            .map(|index| group_rows::delete_live_block(self.id, index))
+            .collect();
+        commit.extend(live.iter().map(|index| group_rows::put_live_block(self.id, *index, &Slot::unknown())));
+        commit.push(next.metadata_change(self.id));
+        store.apply(commit).await?;
+        *group_rows = next;
+        self.change_log(Kind::Install, |group| Some(group.install(last, &live))).await?;
+        self.shared.log.wake_maintenance();
+        group_rows::clear_other_generations(store, self.id, &group_rows).await?;
+        snapshot::remove(disk, self.id, Some(last)).await
+    }
+}

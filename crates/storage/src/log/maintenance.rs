@@ -1,0 +1,311 @@
+//! The background task that maintains the log's files. It has four jobs:
+//!
+//! - *Zero*: pre-fill the active segment with zeros, because overwriting is faster than growing a file.
+//! - *Index*: write an index file for each sealed (full) segment.
+//! - *Relocate*: copy the live entries of a mostly empty or damaged segment to the end of the log.
+//! - *Retire*: delete a segment that has no live entries, or keep its file as a spare for reuse.
+
+use super::index;
+use super::record::{Header, Location};
+use super::scan::{OnDestroyed, read_bodies, scan};
+use super::segment::{DIR, SegmentId, index_path, spare_path};
+use super::state::{Segment, Spare};
+use super::{Log, TaskGuard};
+use crate::disk::{COMMIT_PAGE_BYTES, DiskFile};
+use crate::envelope::Malformed;
+use crate::error::{StorageError, io};
+use crate::file::remove_if_exists;
+use bytes::Bytes;
+use quorate_types::simulation;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The entries of a sealed segment are relocated when less than 1/N of its bytes are live.
+const RELOCATE_LIVE_DIVISOR: u64 = 4;
+/// This many of the newest sealed segments are not relocated, because Raft will soon purge their entries.
+const RELOCATE_SKIP_NEWEST: usize = 2;
+/// Relocation waits for a sync after about this many bytes.
+const RELOCATE_BATCH_BYTES: u64 = 256 << 10;
+
+/// One unit of maintenance work.
+enum Work {
+    Retire(u64),
+    Zero { segment: SegmentId, from: u64, len: u64 },
+    Index { file: Arc<dyn DiskFile>, segment: SegmentId, end: u64 },
+    Relocate { file: Arc<dyn DiskFile>, segment: SegmentId },
+}
+
+pub(crate) struct MaintenanceTask {
+    log: Arc<Log>,
+    /// A separate handle to the segment that is being pre-filled. Linux reports a failed write once to each open file
+    /// (`errseq_t`). With a shared handle, a sync of zeros could consume the error that tells the writer that its
+    /// records are lost.
+    zeroing: Option<(SegmentId, Arc<dyn DiskFile>)>,
+    /// Number of the newest segment that had records when the log was opened.
+    newest_at_start: u64,
+}
+
+impl MaintenanceTask {
+    pub(crate) fn new(log: Arc<Log>) -> Self {
+        let written = |segment: &Segment| (segment.end > 0).then_some(segment.id.number);
+        let newest_at_start = log.lock().segments.values().filter_map(written).max().unwrap_or(0);
+        Self { log, zeroing: None, newest_at_start }
+    }
+
+    /// Runs until the log is closed or stopped.
+    pub(crate) async fn run(mut self) {
+        let log = Arc::clone(&self.log);
+        let _running = TaskGuard::new(&log);
+        loop {
+            let woken = log.wake_maintenance.notified();
+            if log.lock_if_usable().is_err() {
+                return;
+            }
+            let Some(work) = self.next_work() else {
+                woken.await;
+                continue;
+            };
+            match self.work(work).await {
+                Ok(()) => {}
+                Err(StorageError::Stopped(_) | StorageError::Closed) => return,
+                Err(error) => {
+                    log.fail(error).await;
+                    return;
+                }
+            }
+        }
+    }
+
+    fn next_work(&self) -> Option<Work> {
+        let mut state = self.log.lock();
+        if state.salvaged {
+            // Segments with entries that the salvage discarded must stay until the operator has accepted the loss.
+            return None;
+        }
+        let sealed = state.segments.iter().filter(|(_, segment)| segment.sealed);
+        let planted_bug = simulation::bug_enabled("retire a segment that is still in use");
+        // The active segment begins with a copy of each group's metadata. The newest sealed segment must stay until
+        // that copy is durable.
+        let active_has_records = state.segments.last_key_value().is_some_and(|(_, active)| active.end > 0);
+        let retirable_count = sealed.clone().count().saturating_sub(usize::from(!active_has_records));
+        let mut empty = sealed.clone().take(retirable_count).filter(|(_, segment)| segment.live_bytes == 0);
+        if let Some((number, _)) = empty.next().or_else(|| sealed.clone().next().filter(|_| planted_bug)) {
+            return Some(Work::Retire(*number));
+        }
+        let relocatable_count = sealed.clone().count().saturating_sub(RELOCATE_SKIP_NEWEST);
+        let relocate = sealed.clone().take(relocatable_count).find(|(_, segment)| {
+            let is_worth_it = segment.damaged || segment.live_bytes < segment.end / RELOCATE_LIVE_DIVISOR;
+            segment.indexed && !segment.stuck && is_worth_it
+        });
+        let unindexed = sealed.clone().find(|(_, segment)| !segment.indexed);
+        let other_work = unindexed
+            .map(|(_, segment)| Work::Index {
+                file: Arc::clone(&segment.file),
+                segment: segment.id,
+                end: segment.end,
+            })
+            .or(relocate
+                .map(|(_, segment)| Work::Relocate { file: Arc::clone(&segment.file), segment: segment.id }));
+        let options = &self.log.options;
+        let (_, active) = state.segments.last_key_value()?;
+        let (segment, end) = (active.id, active.end);
+        let prefill = &mut state.prefill;
+        if prefill.in_progress || prefill.last_write_large {
+            return other_work;
+        }
+        let from = prefill.upto.max(prefill.writing_to).next_multiple_of(COMMIT_PAGE_BYTES);
+        let ahead = from.saturating_sub(end.max(prefill.writing_to));
+        if from >= options.segment_bytes || ahead >= options.zero_ahead_bytes {
+            return other_work;
+        }
+        prefill.in_progress = true;
+        prefill.upto = from;
+        let len = options.zero_step_bytes().min(options.segment_bytes - from);
+        Some(Work::Zero { segment, from, len })
+    }
+
+    async fn work(&mut self, work: Work) -> Result<(), StorageError> {
+        match work {
+            Work::Retire(segment) => self.retire(segment).await,
+            Work::Zero { segment, from, len } => {
+                let done = self.zero(segment, from, len).await;
+                let mut state = self.log.lock();
+                state.prefill.in_progress = false;
+                if done.is_ok() {
+                    state.prefill.upto = from + len;
+                }
+                drop(state);
+                self.log.zeroed.notify_one();
+                done
+            }
+            Work::Index { file, segment, end } => self.index(&file, segment, end).await,
+            Work::Relocate { file, segment } => self.relocate(&file, segment).await,
+        }
+    }
+
+    async fn zero(&mut self, segment: SegmentId, from: u64, len: u64) -> Result<(), StorageError> {
+        let path = segment.path();
+        let file = match &self.zeroing {
+            Some((open, file)) if *open == segment => Arc::clone(file),
+            _ => self.log.disk.open(&path, false).await.map_err(io("opening", &path))?,
+        };
+        self.zeroing = Some((segment, Arc::clone(&file)));
+        if !write_zeros(&file, &path, from, len).await? {
+            self.log.lock().prefill.writing_to = self.log.options.segment_bytes;
+        }
+        Ok(())
+    }
+
+    async fn index(
+        &self,
+        file: &Arc<dyn DiskFile>,
+        segment: SegmentId,
+        end: u64,
+    ) -> Result<(), StorageError> {
+        let pending_index = self
+            .log
+            .lock()
+            .segments
+            .get_mut(&segment.number)
+            .and_then(|segment| segment.pending_index.take());
+        let found = match pending_index {
+            Some(pending_index) => pending_index,
+            None => scan(file, segment, Some(end), OnDestroyed::Fail).await?,
+        };
+        for record in found.records.iter().filter(|record| record.damaged) {
+            let location = Location { segment: segment.number, offset: record.offset };
+            self.log.report_damage(record.header.group, record.header.id.index, location);
+        }
+        if found.end != end {
+            return Err(StorageError::Corrupt {
+                path: segment.path(),
+                offset: found.end,
+                reason: Malformed::Checksum,
+            });
+        }
+        index::write(&*self.log.disk, segment, &found).await?;
+        if let Some(segment) = self.log.lock().segments.get_mut(&segment.number) {
+            segment.indexed = true;
+        }
+        Ok(())
+    }
+
+    /// Deletes a segment without live entries, or turns it into a spare. The records that released its entries are
+    /// already durable: see [`super::state::State::mark_durable`].
+    async fn retire(&mut self, number: u64) -> Result<(), StorageError> {
+        let (segment, spare) = {
+            let mut state = self.log.lock();
+            let spare = state.spares.len() < self.log.options.spare_segments;
+            (state.segments.remove(&number), spare)
+        };
+        let Some(segment) = segment else { return Ok(()) };
+        // Damage that an earlier process repaired is not recorded anywhere, so only segments that this process started
+        // are reused.
+        let spare = spare && !segment.damaged && number > self.newest_at_start;
+        self.zeroing.take_if(|(zeroed, _)| *zeroed == segment.id);
+        let (disk, path) = (&self.log.disk, segment.id.path());
+        remove_if_exists(&**disk, &index_path(number)).await?;
+        if spare && self.extend_with_zeros(&segment.file, &path).await? {
+            let to = spare_path(number);
+            disk.rename(&path, &to).await.map_err(io("renaming", &path))?;
+            disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
+            self.log.lock().spares.push(Spare { path: to, file: segment.file });
+        } else {
+            disk.remove(&path).await.map_err(io("removing", &path))?;
+            disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
+        }
+        simulation::reached("segment retired");
+        self.log.counters.retired.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Extends a retired file to the segment size with zeros, because only a fully written file is useful as a spare.
+    /// Returns false if the disk is full; the file should then be deleted.
+    async fn extend_with_zeros(&self, file: &Arc<dyn DiskFile>, path: &str) -> Result<bool, StorageError> {
+        let (mut len, options) = (file.size().await.map_err(io("measuring", path))?, &self.log.options);
+        while len < options.segment_bytes {
+            let step = options.zero_step_bytes().min(options.segment_bytes - len);
+            if !write_zeros(file, path, len, step).await? {
+                return Ok(false);
+            }
+            len += step;
+        }
+        Ok(true)
+    }
+
+    /// Appends the live entries of a segment to the end of the log.
+    async fn relocate(&self, file: &Arc<dyn DiskFile>, id: SegmentId) -> Result<(), StorageError> {
+        let Some(found) = index::read(&*self.log.disk, id).await? else {
+            if let Some(segment) = self.log.lock().segments.get_mut(&id.number) {
+                segment.indexed = false;
+            }
+            return Ok(());
+        };
+        let (mut step, mut bytes) = (Vec::new(), 0);
+        for record in found.records {
+            if !record.header.kind.has_entry()
+                || !self.is_live(&record.header, Location { segment: id.number, offset: record.offset })
+            {
+                continue;
+            }
+            bytes += record.header.size();
+            step.push((record.offset, record.header));
+            if bytes >= RELOCATE_BATCH_BYTES {
+                self.relocate_batch(file, id, std::mem::take(&mut step)).await?;
+                bytes = 0;
+            }
+        }
+        self.relocate_batch(file, id, step).await?;
+        if let Some(segment) =
+            self.log.lock().segments.get_mut(&id.number).filter(|segment| segment.live_bytes > 0)
+        {
+            tracing::warn!(segment = id.number, bytes = segment.live_bytes, "could not empty a segment");
+            segment.stuck = true;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the record at `location` is the current copy of its entry.
+    fn is_live(&self, header: &Header, location: Location) -> bool {
+        self.log.lock().slot_at(header.group, header.id.index, location).is_some()
+    }
+
+    async fn relocate_batch(
+        &self,
+        file: &Arc<dyn DiskFile>,
+        id: SegmentId,
+        step: Vec<(u64, Header)>,
+    ) -> Result<(), StorageError> {
+        for (offset, header) in step {
+            let location = Location { segment: id.number, offset };
+            let read = read_bodies(file, id, &[(offset, header.len)]).await?.pop().flatten();
+            let Some((header, body)) = read else {
+                self.log.report_damage(header.group, header.id.index, location);
+                continue;
+            };
+            // The entry is skipped if it was truncated or dropped since it was listed.
+            if self.log.lock_if_usable()?.rewrite(header.group, header.id, location, body) {
+                simulation::reached("entry relocated out of an old segment");
+            }
+        }
+        self.log.barrier().await
+    }
+}
+
+/// Writes and syncs zeros. Returns false if the disk is full. That is not an error, because pre-filling is only an
+/// optimization and the records themselves may still fit.
+async fn write_zeros(
+    file: &Arc<dyn DiskFile>,
+    path: &str,
+    from: u64,
+    len: u64,
+) -> Result<bool, StorageError> {
+    let zeros = Bytes::from(vec![0; usize::try_from(len).unwrap_or(0)]);
+    // `commit_at` is not used here, because its thread is reserved for the writer.
+    match file.write_at(from, zeros).await {
+        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => return Ok(false),
+        result => result.map_err(io("writing", path))?,
+    }
+    file.sync().await.map_err(io("syncing", path))?;
+    Ok(true)
+}

@@ -1,0 +1,99 @@
+//! The background task that slowly rereads all live entries, so that damage is found while other replicas can still
+//! repair it.
+
+use super::group::{GroupLog, Slot};
+use super::read::{PendingRead, adjacent_entries};
+use super::{Log, TaskGuard};
+use crate::error::StorageError;
+use quorate_types::GroupId;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Bytes verified in one step. With [`STEP_PAUSE`] this gives 4 MiB per second, which leaves the disk free for other
+/// work.
+const STEP_BYTES: u64 = 1 << 20;
+/// Maximum number of entries in one step. It bounds how long the log's state is locked.
+const STEP_ENTRIES: usize = 4096;
+const STEP_PAUSE: Duration = Duration::from_millis(250);
+
+/// Runs until the log is closed or stopped.
+pub(super) async fn run(log: Arc<Log>) {
+    let _running = TaskGuard::new(&log);
+    loop {
+        let groups: Vec<GroupId> = log.lock().groups.keys().copied().collect();
+        for group in groups {
+            let mut from = Some(0);
+            while let Some(index) = from {
+                from = match log.verify_step(group, index).await {
+                    Ok(next) => next,
+                    Err(StorageError::Stopped(_) | StorageError::Closed) => return,
+                    Err(error) => {
+                        log.fail(error).await;
+                        return;
+                    }
+                };
+                if pause(&log, STEP_PAUSE).await {
+                    return;
+                }
+            }
+        }
+        if pause(&log, log.options.verify_every).await {
+            return;
+        }
+    }
+}
+
+/// Sleeps for `duration`. Returns true if the log has been closed or stopped.
+async fn pause(log: &Log, duration: Duration) -> bool {
+    drop(timeout(duration, log.wake_verifier.notified()).await);
+    log.lock_if_usable().is_err()
+}
+
+impl Log {
+    /// Verifies a batch of a group's entries, starting at index `from`, and reports the damaged ones. Returns the index
+    /// at which to continue, or `None` at the end of the log.
+    pub(crate) async fn verify_step(&self, group: GroupId, from: u64) -> Result<Option<u64>, StorageError> {
+        let (mut wanted, mut bytes, mut next) = (Vec::new(), 0, None);
+        {
+            let state = self.lock_if_usable()?;
+            let slots = state.groups.get(&group).into_iter().flat_map(|group| group.slots_from(from));
+            for (count, (index, slot)) in slots.enumerate() {
+                if bytes >= STEP_BYTES || count == STEP_ENTRIES {
+                    next = Some(index);
+                    break;
+                }
+                // Cached entries are skipped.
+                if slot.bytes.is_none() && slot.location.is_some() {
+                    bytes += u64::from(slot.len);
+                    wanted.push(PendingRead::new(index, slot));
+                }
+            }
+        }
+        let mut rest = wanted.as_slice();
+        while let Some(location) = rest.first().and_then(|first| first.location) {
+            let run = adjacent_entries(rest, location);
+            let (now, later) = rest.split_at(run.len().max(1).min(rest.len()));
+            rest = later;
+            let Some(bodies) = self.read_adjacent(location.segment, &run).await? else { continue };
+            for (wanted, body) in now.iter().zip(bodies) {
+                if let (None, Some(location)) = (body, wanted.location) {
+                    self.report_damage(group, wanted.id.index, location);
+                }
+            }
+        }
+        self.counters.verified.fetch_add(bytes, Ordering::Relaxed);
+        Ok(next)
+    }
+}
+
+impl GroupLog {
+    /// Returns the live blocks and unpurged entries in order, starting at index `from`. Excludes received blocks that
+    /// are not installed.
+    fn slots_from(&self, from: u64) -> impl Iterator<Item = (u64, &Slot)> {
+        let first = from.max(self.first());
+        let recent = (first..self.next().unwrap_or(0)).filter_map(|index| Some((index, self.entry(index)?)));
+        self.blocks_from(from).chain(recent)
+    }
+}

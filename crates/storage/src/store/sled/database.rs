@@ -1,0 +1,357 @@
+//! A sled 0.34 database, with workarounds for the durability and memory problems that were measured in it.
+//!
+//! A batch that is too large for one sled batch is first written to a separate tree as an *intent*, and then applied in
+//! parts. After a crash, the next start applies a complete intent and discards an incomplete one.
+
+use crate::store::pages::Pages;
+use crate::store::{Change, Pair, StoreError, broken};
+use std::fs::{self, File};
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+
+/// The size of sled's segments, fixed when the database is created. sled puts nodes above a quarter of this size in
+/// blob files, which it never syncs. With 8 MiB, no node comes near that size.
+const SEGMENT_BYTES: usize = 8 << 20;
+/// The size of sled's cache. sled exceeds it considerably, and an idle node must stay under 40 MB in total.
+const CACHE_BYTES: u64 = 16 << 20;
+/// The interval of sled's flush thread, which also cleans its segments.
+const FLUSH_EVERY_MS: u64 = 500;
+
+/// A batch with more rows than this, or more bytes than [`DIRECT_BYTES_MAX`], is applied through an intent. Until a
+/// batch ends, sled keeps in memory both the new bytes and about 10 KiB for each replaced page, and every row may be in
+/// a different page.
+const DIRECT_ROWS_MAX: usize = 16_384;
+const DIRECT_BYTES_MAX: usize = 32 << 20;
+/// A part of a large batch ends at this many rows or at [`PART_BYTES`], whichever comes first.
+const PART_ROWS: usize = 4_096;
+const PART_BYTES: usize = 8 << 20;
+/// The name of the tree that holds the rows.
+const ROWS: &str = "rows";
+/// The name of the tree that holds the intent. Each change has the key `ROW` + key and the value `PUT` + value or
+/// `REMOVE`. The key `COMPLETE` is added when all changes are durable.
+const INTENT: &str = "intent";
+const COMPLETE: &[u8] = &[0];
+const ROW: u8 = 1;
+const REMOVE: u8 = 0;
+const PUT: u8 = 1;
+/// Maximum number of objects that one crossbeam collection frees: 8 bags of 64.
+const FREED_AT_ONCE: usize = 512;
+/// Number of crossbeam collections before earlier garbage can be freed.
+const EPOCHS: usize = 3;
+/// Upper bound on the garbage objects that sled creates per written page. Measurements show two to three.
+const GARBAGE_PER_PAGE: usize = 4;
+
+/// An open sled database. It rejects all calls after its first failure.
+pub(super) struct Database {
+    db: sled::Db,
+    rows: Pages,
+    /// The changes of a large batch that has not been applied completely.
+    intent: Pages,
+    /// A handle to sled's data file, used to sync it. sled's `flush` does not make the file durable on Linux.
+    file: File,
+    failed: bool,
+}
+
+impl Database {
+    pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
+        fs::create_dir_all(path).map_err(broken)?;
+        remove_unfinished_snapshots(path).map_err(broken)?;
+        await_lock(path).map_err(broken)?;
+        // On damaged files, sled panics about as often as it returns an error.
+        let opened = catch_unwind(|| {
+            sled::Config::new()
+                .path(path)
+                .segment_size(SEGMENT_BYTES)
+                .cache_capacity(CACHE_BYTES)
+                .flush_every_ms(Some(FLUSH_EVERY_MS))
+                .mode(sled::Mode::LowSpace)
+                .open()
+                .and_then(|db| Ok((Pages::new(db.open_tree(ROWS)?), Pages::new(db.open_tree(INTENT)?), db)))
+        });
+        let (rows, intent, db) = match opened {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(error)) => return Err(broken(error)),
+            Err(_) => return Err(StoreError::Broken { reason: "sled panicked while opening".to_owned() }),
+        };
+        let file = File::open(path.join("db")).map_err(broken)?;
+        let mut opened = Self { db, rows, intent, file, failed: false };
+        opened.guarded(|rows| {
+            rows.flush()?;
+            if rows.intent.get(COMPLETE)?.is_some() {
+                rows.apply_intent()?;
+            }
+            rows.clear_intent()?;
+            // Make the names of the new files and of the new directory durable.
+            for dir in [Some(path), path.parent()].into_iter().flatten() {
+                File::open(dir).and_then(|dir| dir.sync_all()).map_err(broken)?;
+            }
+            Ok(())
+        })?;
+        Ok(opened)
+    }
+
+    /// Runs `call` and turns a panic into an error. After the first error, all later calls fail.
+    pub(super) fn guarded<T>(
+        &mut self,
+        call: impl FnOnce(&Self) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        if self.failed {
+            return Err(StoreError::Closed);
+        }
+        let result = catch_unwind(AssertUnwindSafe(|| call(self)))
+            .unwrap_or_else(|_| Err(StoreError::Broken { reason: "sled panicked".to_owned() }));
+        self.failed = result.is_err();
+        result
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.rows.get(key)
+    }
+
+    pub(super) fn scan(&self, from: &[u8], to: &[u8], bytes_max: usize) -> Result<Vec<Pair>, StoreError> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for row in self.rows.iter_from(from) {
+            let (key, value) = row?;
+            bytes += key.len() + value.len();
+            if key.as_slice() >= to || (bytes > bytes_max && !found.is_empty()) {
+                break;
+            }
+            found.push((key, value));
+        }
+        Ok(found)
+    }
+
+    /// Applies a batch atomically, even across a crash. Durable on return.
+    pub(super) fn apply(&self, changes: Vec<Change>) -> Result<(), StoreError> {
+        let bytes: usize = changes.iter().map(bytes_of).sum();
+        if changes.len() <= DIRECT_ROWS_MAX && bytes <= DIRECT_BYTES_MAX {
+            return self.write(&self.rows, changes);
+        }
+        self.write_intent(changes)?;
+        self.apply_intent()?;
+        self.clear_intent()
+    }
+
+    /// Writes a batch to the intent tree and marks it as complete. From then on the batch is certain to be applied, at
+    /// the latest by the next start.
+    fn write_intent(&self, changes: Vec<Change>) -> Result<(), StoreError> {
+        self.write_in_parts(&self.intent, changes.into_iter().map(|change| Ok(encode_intent_row(change))))?;
+        self.write(&self.intent, vec![(COMPLETE.to_vec(), Some(Vec::new()))])
+    }
+
+    /// Applies the intent, and then durably removes its `COMPLETE` key. Otherwise a restart could apply the intent
+    /// again and undo a later batch.
+    fn apply_intent(&self) -> Result<(), StoreError> {
+        let encoded = self.intent.iter_from(&[ROW]);
+        self.write_in_parts(&self.rows, encoded.map(|row| row.and_then(intended_row)))?;
+        self.write(&self.intent, vec![(COMPLETE.to_vec(), None)])
+    }
+
+    /// Deletes an intent that has been applied or was never completed.
+    fn clear_intent(&self) -> Result<(), StoreError> {
+        let encoded = self.intent.iter_from(&[]);
+        self.write_in_parts(&self.intent, encoded.map(|row| row.map(|(key, _)| (key, None))))
+    }
+
+    /// Applies changes to a tree in parts, syncing after each part. The syncs are needed because sled reuses the space
+    /// of moved nodes as soon as it considers the new copies stable, which is before they are durable.
+    fn write_in_parts(
+        &self,
+        tree: &Pages,
+        mut changes: impl Iterator<Item = Result<Change, StoreError>>,
+    ) -> Result<(), StoreError> {
+        loop {
+            let (mut part, mut bytes) = (Vec::new(), 0);
+            while part.len() < PART_ROWS
+                && bytes < PART_BYTES
+                && let Some(change) = changes.next().transpose()?
+            {
+                bytes += bytes_of(&change);
+                part.push(change);
+            }
+            if part.is_empty() {
+                return Ok(());
+            }
+            self.write(tree, part)?;
+        }
+    }
+
+    /// Applies changes to a tree atomically. Durable on return.
+    fn write(&self, tree: &Pages, changes: Vec<Change>) -> Result<(), StoreError> {
+        collect_garbage(tree.apply(changes)?);
+        self.flush()
+    }
+
+    fn flush(&self) -> Result<(), StoreError> {
+        self.db.flush().map_err(broken)?;
+        self.file.sync_data().map_err(broken)
+    }
+
+    pub(super) fn size(&self) -> Result<u64, StoreError> {
+        self.db.size_on_disk().map_err(broken)
+    }
+}
+
+fn bytes_of((key, value): &Change) -> usize {
+    key.len() + value.as_ref().map_or(0, Vec::len)
+}
+
+/// Encodes a change as a row of the intent tree.
+fn encode_intent_row((key, value): Change) -> Change {
+    let encoded = value.map_or_else(|| vec![REMOVE], |value| [&[PUT], value.as_slice()].concat());
+    ([&[ROW], key.as_slice()].concat(), Some(encoded))
+}
+
+/// Decodes a row of the intent tree into a change.
+fn intended_row((key, encoded): Pair) -> Result<Change, StoreError> {
+    let key = key.strip_prefix(&[ROW]).map(<[u8]>::to_vec);
+    let value = match encoded.split_first() {
+        Some((&REMOVE, [])) => Some(None),
+        Some((&PUT, value)) => Some(Some(value.to_vec())),
+        _ => None,
+    };
+    key.zip(value).ok_or_else(|| broken("a row of an intent is malformed"))
+}
+
+/// Frees the garbage from writing `pages` pages. sled copies the node of each written page and hands the old node to
+/// crossbeam, which frees [`FREED_AT_ONCE`] objects per 128 times that a thread pins it. A thread that pins once per
+/// batch would create garbage faster than it is freed.
+fn collect_garbage(pages: usize) {
+    for _ in 0..EPOCHS + pages * GARBAGE_PER_PAGE / FREED_AT_ONCE {
+        crossbeam_epoch::pin().flush();
+    }
+}
+
+/// Deletes the `snap.*.generating` files that a full disk leaves behind. sled would mistake them for snapshots and fail
+/// to open the database.
+fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        if name.starts_with("snap.") && name.ends_with(".generating") {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the database's file lock is free. The previous user, an exiting sled thread or process, may still hold
+/// it. sled does not wait for the lock, and its error looks like damage.
+fn await_lock(path: &Path) -> io::Result<()> {
+    // On NFS, a file must be open for writing to be locked.
+    match File::options().read(true).write(true).open(path.join("db")) {
+        Ok(file) => file.lock().and_then(|()| file.unlock()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{list_aside, move_aside};
+    use super::*;
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    fn row(number: usize, value: &str) -> Change {
+        (number.to_be_bytes().to_vec(), Some(value.into()))
+    }
+
+    /// Returns a batch that needs an intent. It deletes every third row and sets all others.
+    fn large() -> Vec<Change> {
+        let change =
+            |n: usize| if n.is_multiple_of(3) { (n.to_be_bytes().to_vec(), None) } else { row(n, "new") };
+        (0..DIRECT_ROWS_MAX + 1).map(change).collect()
+    }
+
+    fn old_rows() -> Vec<Change> {
+        (0..10).map(|n| row(n, "old")).collect()
+    }
+
+    fn count(rows: &Database) -> (usize, usize) {
+        let all: Vec<Pair> = rows.rows.iter_from(&[]).map(Result::unwrap).collect();
+        let of = |value: &str| all.iter().filter(|(_, v)| v == value.as_bytes()).count();
+        (of("old"), of("new"))
+    }
+
+    fn intent_row_count(rows: &Database) -> usize {
+        rows.intent.iter_from(&[]).count()
+    }
+
+    #[test]
+    fn open_waits_for_lock_of_previous_user() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
+        drop(Database::open(&path).unwrap());
+        let held = File::open(path.join("db")).unwrap();
+        held.lock().unwrap();
+        let (done, opened) = mpsc::channel();
+        let opening = std::thread::spawn(move || done.send(Database::open(&path).is_ok()).unwrap());
+        assert!(opened.recv_timeout(Duration::from_millis(200)).is_err(), "open must wait for the lock");
+        drop(held);
+        assert!(opened.recv().unwrap());
+        opening.join().unwrap();
+    }
+
+    #[test]
+    fn moving_aside_keeps_earlier_stores() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
+        for value in ["1", "2", "3"] {
+            Database::open(&path).unwrap().apply(vec![row(1, value)]).unwrap();
+            move_aside(&path).unwrap();
+        }
+        for value in ["1", "2", "3"] {
+            let rows = Database::open(&dir.path().join(format!("store.aside-{value}"))).unwrap();
+            assert_eq!(rows.get(&1_usize.to_be_bytes()).unwrap(), Some(value.into()));
+        }
+        assert_eq!(list_aside(&path).unwrap().len(), 3);
+    }
+
+    const ALL: (usize, usize) = (0, DIRECT_ROWS_MAX - DIRECT_ROWS_MAX / 3);
+
+    #[test]
+    fn large_batch_is_applied_and_leaves_no_intent() {
+        let dir = tempfile::tempdir().unwrap();
+        let rows = Database::open(&dir.path().join("store")).unwrap();
+        rows.apply(old_rows()).unwrap();
+        let mut twice = large();
+        twice.extend([row(5, "old"), row(5, "new"), row(7, "new"), (3_usize.to_be_bytes().to_vec(), None)]);
+        rows.apply(twice).unwrap();
+        assert_eq!((count(&rows), intent_row_count(&rows)), (ALL, 0));
+    }
+
+    #[test]
+    fn interrupted_large_batch_is_discarded_or_completed_at_next_start() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
+        let rows = Database::open(&path).unwrap();
+        rows.apply(old_rows()).unwrap();
+        rows.write(&rows.intent, large().into_iter().map(encode_intent_row).collect()).unwrap();
+        drop(rows);
+
+        let rows = Database::open(&path).unwrap();
+        assert_eq!(
+            (count(&rows), intent_row_count(&rows)),
+            ((10, 0), 0),
+            "an incomplete intent is discarded"
+        );
+        rows.write_intent(large()).unwrap();
+        // Simulate a crash after half of the intent was applied.
+        rows.write(&rows.rows, large().into_iter().step_by(2).collect()).unwrap();
+        drop(rows);
+
+        let rows = Database::open(&path).unwrap();
+        assert_eq!((count(&rows), intent_row_count(&rows)), (ALL, 0), "a complete intent is applied");
+        rows.write_intent(large()).unwrap();
+        rows.apply_intent().unwrap();
+        rows.apply(old_rows()).unwrap();
+        drop(rows);
+
+        let rows = Database::open(&path).unwrap();
+        assert_eq!(count(&rows).0, 10, "an applied intent is not applied again");
+        assert_eq!(intent_row_count(&rows), 0);
+    }
+}

@@ -1,0 +1,202 @@
+//! The production row store: a thread that runs the calls to a sled database, and the opener of that database.
+
+mod database;
+
+use super::{Change, OpenStore, Pair, Store, StoreError, StoreFuture, broken, check_sizes};
+use database::Database;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use tokio::sync::oneshot;
+
+/// Queued batches are merged until they have this many rows.
+const MERGED_ROWS: usize = 4_096;
+
+type ReplySender<T> = oneshot::Sender<Result<T, StoreError>>;
+
+enum Job {
+    Get(Vec<u8>, ReplySender<Option<Vec<u8>>>),
+    Scan { from: Vec<u8>, to: Vec<u8>, bytes_max: usize, reply: ReplySender<Vec<Pair>> },
+    Apply(Vec<Change>, ReplySender<()>),
+    Size(ReplySender<u64>),
+    Close(ReplySender<()>),
+}
+
+/// A [`Store`] backed by sled. It runs on its own thread, which merges queued batches.
+pub struct SledStore {
+    jobs: Sender<Job>,
+}
+
+impl SledStore {
+    /// Returns the opener of a store in `path`, a directory that is used for nothing else.
+    #[must_use]
+    pub fn at(path: impl Into<PathBuf>) -> Arc<dyn OpenStore> {
+        Arc::new(Opener { path: path.into() })
+    }
+
+    fn call<T: Send + 'static>(&self, job: impl FnOnce(ReplySender<T>) -> Job) -> StoreFuture<T> {
+        let (reply, wait) = oneshot::channel();
+        let sent = self.jobs.send(job(reply));
+        Box::pin(async move {
+            sent.map_err(|_| StoreError::Closed)?;
+            wait.await.unwrap_or(Err(StoreError::Closed))
+        })
+    }
+}
+
+impl Store for SledStore {
+    fn get(&self, key: Vec<u8>) -> StoreFuture<Option<Vec<u8>>> {
+        self.call(|reply| Job::Get(key, reply))
+    }
+
+    fn scan(&self, from: Vec<u8>, to: Vec<u8>, bytes_max: usize) -> StoreFuture<Vec<Pair>> {
+        self.call(|reply| Job::Scan { from, to, bytes_max, reply })
+    }
+
+    fn apply(&self, changes: Vec<Change>) -> StoreFuture<()> {
+        match check_sizes(&changes) {
+            Ok(()) => self.call(|reply| Job::Apply(changes, reply)),
+            Err(error) => Box::pin(async { Err(error) }),
+        }
+    }
+
+    fn size_bytes(&self) -> StoreFuture<u64> {
+        self.call(Job::Size)
+    }
+
+    fn close(&self) -> StoreFuture<()> {
+        self.call(Job::Close)
+    }
+}
+
+struct Opener {
+    path: PathBuf,
+}
+
+/// Runs `call` on a new thread, because opening a store may read gigabytes.
+fn run_on_new_thread<T: Send + 'static>(
+    call: impl FnOnce(ReplySender<T>) + Send + 'static,
+) -> StoreFuture<T> {
+    let (reply, wait) = oneshot::channel();
+    let started = std::thread::Builder::new().name("quorate-store".to_owned()).spawn(move || call(reply));
+    Box::pin(async move {
+        started.map_err(broken)?;
+        wait.await.unwrap_or(Err(StoreError::Closed))
+    })
+}
+
+impl OpenStore for Opener {
+    fn open(&self) -> StoreFuture<Arc<dyn Store>> {
+        let path = self.path.clone();
+        run_on_new_thread(move |reply| {
+            let (jobs, waiting) = mpsc::channel();
+            match Database::open(&path) {
+                Ok(rows) => {
+                    let store = Arc::new(SledStore { jobs });
+                    if reply.send(Ok(store as Arc<dyn Store>)).is_ok() {
+                        serve(rows, &waiting);
+                    }
+                }
+                Err(error) => {
+                    // The caller may have dropped the future, in which case the error is discarded.
+                    let _ = reply.send(Err(error));
+                }
+            }
+        })
+    }
+
+    fn set_aside(&self) -> StoreFuture<()> {
+        self.with_path(move_aside)
+    }
+
+    fn count_aside(&self) -> StoreFuture<usize> {
+        self.with_path(|path| Ok(list_aside(path)?.len()))
+    }
+
+    fn remove_aside(&self) -> StoreFuture<()> {
+        self.with_path(|path| list_aside(path)?.iter().try_for_each(fs::remove_dir_all))
+    }
+}
+
+impl Opener {
+    /// Runs a blocking file system operation on the store's path.
+    fn with_path<T: Send + 'static>(&self, call: fn(&Path) -> io::Result<T>) -> StoreFuture<T> {
+        let path = self.path.clone();
+        run_on_new_thread(move |reply| drop(reply.send(call(&path).map_err(broken))))
+    }
+}
+
+/// Returns the name prefix of the stores that were moved aside from `path`.
+fn aside_prefix(path: &Path) -> String {
+    format!("{}.aside-", path.file_name().unwrap_or_default().to_string_lossy())
+}
+
+/// Lists the stores that were moved aside from `path`.
+fn list_aside(path: &Path) -> io::Result<Vec<PathBuf>> {
+    let (Some(parent), prefix) = (path.parent(), aside_prefix(path)) else { return Ok(Vec::new()) };
+    let mut copies = Vec::new();
+    for entry in fs::read_dir(parent)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(&prefix) {
+            copies.push(entry.path());
+        }
+    }
+    Ok(copies)
+}
+
+fn move_aside(path: &Path) -> io::Result<()> {
+    if !path.exists() {
+        return Ok(());
+    }
+    let (copies, prefix) = (list_aside(path)?, aside_prefix(path));
+    let names = (1_u64..).map(|number| path.with_file_name(format!("{prefix}{number}")));
+    if let Some(free) = names.into_iter().find(|name| !copies.contains(name)) {
+        fs::rename(path, free)?;
+    }
+    path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+/// Runs jobs until the store is closed or its last handle is dropped. Queued batches are merged up to [`MERGED_ROWS`],
+/// because every `apply_batch` takes a process-wide lock and costs two writes.
+fn serve(mut rows: Database, jobs: &Receiver<Job>) {
+    let mut next = jobs.recv().ok();
+    while let Some(job) = next.take() {
+        match job {
+            Job::Get(key, reply) => drop(reply.send(rows.guarded(|rows| rows.get(&key)))),
+            Job::Scan { from, to, bytes_max, reply } => {
+                drop(reply.send(rows.guarded(|rows| rows.scan(&from, &to, bytes_max))));
+            }
+            Job::Size(reply) => drop(reply.send(rows.guarded(Database::size))),
+            Job::Close(reply) => {
+                drop(rows);
+                drop(reply.send(Ok(())));
+                return;
+            }
+            Job::Apply(changes, reply) => {
+                let (mut all, mut replies) = (changes, vec![reply]);
+                while all.len() < MERGED_ROWS
+                    && let Ok(job) = jobs.try_recv()
+                {
+                    match job {
+                        Job::Apply(more, reply) => {
+                            all.extend(more);
+                            replies.push(reply);
+                        }
+                        other => {
+                            next = Some(other);
+                            break;
+                        }
+                    }
+                }
+                let reason = rows.guarded(|rows| rows.apply(all)).err().map(|error| error.to_string());
+                for reply in replies {
+                    let done = reason.clone().map_or(Ok(()), |reason| Err(StoreError::Broken { reason }));
+                    drop(reply.send(done));
+                }
+            }
+        }
+        next = next.or_else(|| jobs.recv().ok());
+    }
+}

@@ -1,0 +1,231 @@
+//! Hooks through which the simulator observes the production code and injects bugs into it.
+//!
+//! - A *probe* ([`reached`]) marks a rare code path. A run of many seeds must reach every probe, which shows that the
+//!   path is tested.
+//! - A *planted bug* ([`bug_enabled`]) is a deliberate mistake that the simulator can turn on, to verify that its
+//!   checks detect the mistake.
+//! - A *fact* ([`record`]) reports an event to the simulator's invariant checks.
+//!
+//! Without the `simulation` feature the hooks compile to nothing. With it, their state is thread-local: each simulation
+//! runs on one thread, so several can run in parallel.
+
+use crate::{ConsumerId, GroupId, LogId, NodeId, SubscriptionId, TopicId, Voter};
+
+/// An event on a node, from which the simulator checks invariants while it runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fact {
+    /// A replica appended an entry to its log. The entry may not be durable yet.
+    Appended {
+        /// The replica.
+        voter: Voter,
+        /// The Raft group.
+        group: GroupId,
+        /// The entry.
+        id: LogId,
+        /// The [`digest`] of the entry's bytes.
+        digest: u64,
+    },
+    /// A replica removed the entries after `last` from its log.
+    Truncated {
+        /// The replica.
+        voter: Voter,
+        /// The Raft group.
+        group: GroupId,
+        /// Index of the last remaining entry; `None` if all unpurged entries were removed.
+        last: Option<u64>,
+    },
+    /// A replica applied an entry.
+    Applied {
+        /// The replica.
+        voter: Voter,
+        /// The Raft group.
+        group: GroupId,
+        /// The entry.
+        id: LogId,
+        /// The state machine's hash after the entry.
+        state: u64,
+    },
+    /// A replica installed a snapshot.
+    Installed {
+        /// The replica.
+        voter: Voter,
+        /// The Raft group.
+        group: GroupId,
+        /// The last entry that the snapshot covers.
+        last: LogId,
+        /// The state machine's hash after the install.
+        state: u64,
+    },
+    /// Messages were dropped or dead-lettered because a subscription's backlog was full. Every replica reports this,
+    /// and reports it again when it replays the entry.
+    Evicted {
+        /// The Raft group.
+        group: GroupId,
+        /// The full subscription.
+        subscription: SubscriptionId,
+        /// Topic of the messages.
+        topic: TopicId,
+        /// Offset of the first message.
+        offset: u64,
+        /// Number of messages.
+        count: u64,
+    },
+    /// A replica was loaded from disk after a start.
+    Recovered {
+        /// The replica.
+        voter: Voter,
+        /// The Raft group.
+        group: GroupId,
+        /// The last purged entry.
+        purged: Option<LogId>,
+        /// The last entry in the log.
+        last: Option<LogId>,
+    },
+    /// A replica has durably voted.
+    Voted {
+        /// The replica that voted.
+        voter: Voter,
+        /// The Raft group.
+        group: GroupId,
+        /// The term of the vote.
+        term: u64,
+        /// The candidate that received the vote.
+        candidate: Voter,
+    },
+    /// Messages were leased to a consumer.
+    Leased {
+        /// The Raft group.
+        group: GroupId,
+        /// The consumer that holds the lease.
+        consumer: ConsumerId,
+        /// Position of the first message.
+        position: u64,
+        /// Number of consecutive messages.
+        count: u64,
+        /// The delivery attempt.
+        attempt: u32,
+        /// Number of messages granted to the consumer before these.
+        granted_before: u64,
+    },
+    /// A node received a heartbeat from another node.
+    HeartbeatReceived {
+        /// The receiver.
+        by: NodeId,
+        /// The sender.
+        node: NodeId,
+    },
+    /// A leader is about to expire the session of a node that has stopped sending heartbeats.
+    NodeExpiring {
+        /// The leader.
+        by: NodeId,
+        /// The silent node.
+        node: NodeId,
+    },
+    /// A replica is the leader of its group.
+    Leading {
+        /// The leader.
+        voter: Voter,
+        /// The Raft group.
+        group: GroupId,
+        /// The leader's term.
+        term: u64,
+    },
+}
+
+/// A digest of bytes for a [`Fact`]: FNV-1a (Fowler, Noll, Vo).
+#[must_use]
+pub fn digest(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(0xCBF2_9CE4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01B3))
+}
+
+#[cfg(feature = "simulation")]
+mod on {
+    use super::Fact;
+    use std::cell::{Cell, RefCell};
+    use std::collections::BTreeMap;
+
+    thread_local! {
+        static BUG: Cell<Option<&'static str>> = const { Cell::new(None) };
+        static BUG_HITS: Cell<u64> = const { Cell::new(0) };
+        static PROBE_HITS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
+        static FACTS: RefCell<Option<Vec<Fact>>> = const { RefCell::new(None) };
+    }
+
+    /// Counts one hit of the named probe.
+    pub fn reached(point: &'static str) {
+        PROBE_HITS.with_borrow_mut(|probe_hits| *probe_hits.entry(point).or_default() += 1);
+    }
+
+    /// Returns whether the named planted bug is enabled, and counts a hit if it is.
+    #[must_use]
+    pub fn bug_enabled(bug: &'static str) -> bool {
+        let enabled = BUG.get() == Some(bug);
+        if enabled {
+            BUG_HITS.set(BUG_HITS.get() + 1);
+        }
+        enabled
+    }
+
+    /// Records a fact if a simulation is running on this thread.
+    pub fn record(fact: impl FnOnce() -> Fact) {
+        FACTS.with_borrow_mut(|facts| {
+            if let Some(facts) = facts {
+                facts.push(fact());
+            }
+        });
+    }
+
+    /// Starts a simulation on this thread: resets the counters, starts recording facts, and enables `bug`.
+    pub fn start(bug: Option<&'static str>) {
+        BUG.set(bug);
+        BUG_HITS.set(0);
+        PROBE_HITS.take();
+        FACTS.set(Some(Vec::new()));
+    }
+
+    /// Removes and returns the facts recorded since the last call.
+    #[must_use]
+    pub fn take_facts() -> Vec<Fact> {
+        FACTS.with_borrow_mut(|facts| facts.as_mut().map(std::mem::take)).unwrap_or_default()
+    }
+
+    /// Returns how often each probe was reached in this simulation.
+    #[must_use]
+    pub fn probe_hits() -> BTreeMap<&'static str, u64> {
+        PROBE_HITS.with_borrow(Clone::clone)
+    }
+
+    /// Returns how often the enabled bug was triggered in this simulation.
+    #[must_use]
+    pub fn bug_hits() -> u64 {
+        BUG_HITS.get()
+    }
+}
+
+#[cfg(feature = "simulation")]
+pub use on::{bug_enabled, bug_hits, probe_hits, reached, record, start, take_facts};
+
+#[cfg(not(feature = "simulation"))]
+mod off {
+    use super::Fact;
+
+    /// Marks a rare code path. Does nothing without the `simulation` feature.
+    #[inline(always)]
+    pub const fn reached(_point: &'static str) {}
+
+    /// Guards a planted bug. Always false without the `simulation` feature.
+    #[inline(always)]
+    #[must_use]
+    pub const fn bug_enabled(_bug: &'static str) -> bool {
+        false
+    }
+
+    /// Reports a fact to the simulator. Does nothing without the `simulation` feature.
+    #[inline(always)]
+    pub fn record(_fact: impl FnOnce() -> Fact) {}
+}
+
+#[cfg(not(feature = "simulation"))]
+pub use off::{bug_enabled, reached, record};

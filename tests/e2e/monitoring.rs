@@ -1,0 +1,81 @@
+//! Tests metrics, `quorate top` and the overload benchmark.
+
+use crate::harness::{Cluster, TestLock, consume, get, numbered_payloads, publish, run, wait_until};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+/// Runs a `quorate` command that must succeed, and parses its output as JSON.
+async fn run_json(arguments: &[&str]) -> Result<Value> {
+    let output = run(arguments).await?;
+    ensure!(output.code == Some(0), "quorate {}: {}", arguments.join(" "), output.stderr);
+    Ok(serde_json::from_str(&output.stdout)?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn top_and_metrics_show_cluster_traffic() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let client = cluster.client(0)?;
+    let confirmed = Arc::new(AtomicU64::new(0));
+    let published = publish(&client, "orders", numbered_payloads("p", 100), &confirmed).await?;
+    consume(&client, "orders", 100).await?.check(&[published])?;
+
+    let report = wait_until("`quorate top` to show all messages", async || {
+        let arguments = ["top", "--once", "--interval", "200ms", "--output", "json", "--nodes"];
+        let address = cluster.nodes[1].address();
+        let report = run_json(&[&arguments[..], &[address.as_str()]].concat()).await?;
+        let topic = &report["topics"][0];
+        ensure!(topic["topic"] == "orders" && topic["published"] == 100, "{report}");
+        ensure!(report["subscriptions"][0]["ready"] == 0, "{report}");
+        let nodes = report["nodes"].as_array().context("nodes")?;
+        ensure!(nodes.iter().all(|node| node["reachable"] == true), "{report}");
+        Ok(report)
+    })
+    .await?;
+    let count = |list: &str| report[list].as_array().map(Vec::len);
+    ensure!((count("nodes"), count("groups")) == (Some(3), Some(2)), "{report}");
+    for node in report["nodes"].as_array().context("nodes")? {
+        ensure!(node["memory_used_bytes"].as_u64() > Some(1 << 20), "{node}");
+    }
+    ensure!(
+        report["groups"][1]["leader"].as_u64() > Some(0) && report["groups"][1]["unsettled"] == 0,
+        "{report}"
+    );
+
+    // Every node reports the same values, whether it leads or not, once its replica has caught up.
+    for node in &cluster.nodes {
+        wait_until("the node's metrics to show all messages", async || {
+            let (_, page) = get(node.ports.http, "/metrics").await?;
+            let has_line = |line: &str| page.lines().any(|l| l.starts_with(line));
+            let labels = r#"{group="1",namespace="default","#;
+            let published = format!(r#"quorate_topic_published_total{labels}topic="orders"}} 100"#);
+            let acked =
+                format!(r#"quorate_subscription_messages{labels}subscription="orders",state="acked"}} 100"#);
+            ensure!(has_line(&published) && has_line(&acked), "{page}");
+            ensure!(has_line("quorate_fsync_seconds_bucket") && page.ends_with("# EOF\n"), "{page}");
+            Ok(())
+        })
+        .await?;
+    }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn bench_measures_a_short_overload() -> Result<()> {
+    let arguments =
+        ["bench", "--overload", "2s", "--message-bytes", "1024", "--window", "512", "--output", "json"];
+    let _lock = TestLock::exclusive()?;
+    let report = run_json(&arguments).await?;
+    let number = |name: &str| report[name].as_f64().with_context(|| format!("no {name} in {report}"));
+    ensure!(number("peak_messages_per_second")? > 0.0, "{report}");
+    let offered = number("offered_messages_per_second")? / number("peak_messages_per_second")?;
+    ensure!((9.5..10.5).contains(&offered), "the offered load must be ten times the peak: {report}");
+    // Throughput depends on the host, so only check that some messages get through and that none fails.
+    ensure!(number("goodput_to_peak")? > 0.1, "{report}");
+    ensure!(report["flood"]["failed"] == 0, "{report}");
+    ensure!(report["nodes"].as_array().map(Vec::len) == Some(3), "{report}");
+    Ok(())
+}

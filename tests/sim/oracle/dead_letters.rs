@@ -1,0 +1,84 @@
+//! Invariant: the dead-letter topic contains each dead-lettered message exactly once, and no other messages. Each dead
+//! letter has headers that identify the original message.
+
+use super::Violation;
+use super::history::{History, ObservedDelivery};
+use quorate_machine::Shard;
+use quorate_types::{SubscriptionName, TopicName};
+use std::collections::BTreeSet;
+
+const NAME: &str = "dead_letters";
+
+/// A set of messages, each identified by subscription name, original topic name and original offset.
+pub(super) type MessageSet = BTreeSet<(String, String, u64)>;
+
+/// Reads the original topic and offset from the headers of a dead letter.
+pub(super) fn origin(history: &History, arrival: &ObservedDelivery) -> Result<(u64, u64), String> {
+    let header = |name: &str| {
+        let value =
+            arrival.headers.iter().rfind(|(n, _)| n.strip_prefix("quorate-dead-letter-") == Some(name));
+        let text = value.and_then(|(_, value)| std::str::from_utf8(value).ok());
+        text.ok_or_else(|| format!("the dead letter at offset {} has no {name} header", arrival.offset))
+    };
+    let (name, subscription) = (header("topic")?, header("subscription")?);
+    let topic = history.topics.iter().find(|(_, known)| *known == name);
+    let (topic, _) = topic.ok_or_else(|| format!("the dead letter names unknown topic {name}"))?;
+    if !history.dead_letter_sources.contains(subscription) {
+        return Err(format!("the dead letter names {subscription}, which has no dead-letter topic"));
+    }
+    let offset = header("offset")?;
+    offset
+        .parse()
+        .map(|offset| (*topic, offset))
+        .map_err(|_| format!("the dead letter has invalid offset {offset:?}"))
+}
+
+/// Checks and returns a replica's dead letters at the end of a run. They must contain no duplicates, match each
+/// subscription's counter, include every rejected message, and include no acked message.
+pub(super) fn check_replica(node: &str, history: &History, shard: &Shard) -> Result<MessageSet, Violation> {
+    let dead_letters =
+        collect(history, shard).map_err(|detail| Violation::new(NAME, format!("{node}: {detail}")))?;
+    for subscription in history.subscriptions.values().filter(|s| s.has_dead_letter_topic) {
+        let Ok(name) = SubscriptionName::parse(&subscription.name) else { continue };
+        let Some(view) = shard.subscription(&name) else { continue };
+        let count = dead_letters.iter().filter(|(by, ..)| *by == subscription.name).count() as u64;
+        if count != view.counters.dead_lettered {
+            let detail = format!("{node}: {name} has {count} dead letters, but counts {:?}", view.counters);
+            return Err(Violation::new(NAME, detail));
+        }
+        for position in subscription.final_attempts.keys() {
+            let Some((topic, offset)) = subscription.delivered.get(position) else { continue };
+            let topic = history.topics.get(topic).cloned().unwrap_or_default();
+            let dead = dead_letters.contains(&(subscription.name.clone(), topic, *offset));
+            if dead != subscription.rejected.contains(position) {
+                let detail = format!(
+                    "{node}: position {position} of {name} must be dead-lettered if and only if it was rejected; dead-lettered: {dead}"
+                );
+                return Err(Violation::new(NAME, detail));
+            }
+        }
+    }
+    Ok(dead_letters)
+}
+
+fn collect(history: &History, shard: &Shard) -> Result<MessageSet, String> {
+    let mut dead_letters = MessageSet::new();
+    let name = history.dead_letter_topic.and_then(|topic| history.topics.get(&topic));
+    let topic = name.and_then(|name| TopicName::parse(name).ok()).and_then(|name| shard.topic(&name));
+    let Some(topic) = topic else { return Ok(dead_letters) };
+    for slice in shard.locate(topic.id, 0, topic.next_offset) {
+        let not_dead_letter = || format!("offset {} is not a dead letter", slice.offset);
+        let from = slice.provenance.ok_or_else(not_dead_letter)?;
+        let death = from.death().ok_or_else(not_dead_letter)?;
+        for offset in from.offset..from.offset + u64::from(slice.count) {
+            let letter = (death.subscription.to_string(), from.topic.to_string(), offset);
+            if !dead_letters.insert(letter.clone()) {
+                return Err(format!("{letter:?} was dead-lettered twice"));
+            }
+        }
+    }
+    if dead_letters.len() as u64 != topic.next_offset {
+        return Err(format!("found {} dead letters, expected {}", dead_letters.len(), topic.next_offset));
+    }
+    Ok(dead_letters)
+}

@@ -1,0 +1,131 @@
+//! The end of a run: detects when the cluster is idle, and runs the checks that need an idle cluster.
+//!
+//! The cluster is *idle* when all nodes are ready, every publish has an outcome, all subscriptions are drained, and all
+//! replicas have applied the same entries.
+
+use super::dead_letters::{self, MessageSet};
+use super::{Oracle, backlog, conservation, forwarding, lost, order, replicas};
+use crate::cluster::{Cluster, ProcessState};
+use quorate_consensus::Group;
+use quorate_machine::{Machine, MessageCounters, Shard};
+use quorate_types::{SubscriptionName, TopicName};
+
+/// Describes why the cluster is not idle yet, or returns `None` if it is. The liveness check requires `None` within a
+/// time limit.
+pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String> {
+    for node in &cluster.nodes {
+        if node.process() != ProcessState::Up {
+            return Some(format!("{} is not running", node.host));
+        }
+        if let Some(why) = node.unready_reason() {
+            return Some(format!("{}: {why}", node.host));
+        }
+    }
+    let pending = oracle.history.messages.iter().find(|(_, m)| m.outcome.is_none());
+    if let Some((uid, _)) = pending {
+        return Some(format!("message {} has no outcome yet", uid.0));
+    }
+    for (subscription, node, counters) in subscription_counters(cluster, oracle) {
+        if counters.ready + counters.leased + counters.delayed > 0 {
+            return Some(format!("{node}: {subscription} is not drained: {counters:?}"));
+        }
+    }
+    replicas::check_converged(&replicas_by_node(cluster)).err()
+}
+
+/// Checks the invariants that must hold in an idle cluster.
+pub(crate) fn check(cluster: &Cluster, oracle: &mut Oracle) {
+    for (node, groups) in replicas_by_node(cluster) {
+        for group in groups {
+            oracle.check(conservation::check_replica(&node, &group));
+        }
+    }
+    oracle.check(replicas::check_same_rows(&replicas_by_node(cluster)));
+    oracle.check(order::check_final(&oracle.history));
+    oracle.check(forwarding::check_final(&oracle.history));
+    let letters = dead_or_evicted_messages(cluster, oracle);
+    oracle.check(lost::check_final(&oracle.history, &letters));
+    for (name, node, counters) in subscription_counters(cluster, oracle) {
+        let subscription = oracle.history.subscriptions.values().find(|s| s.name == name).cloned();
+        if let Some(subscription) = subscription {
+            oracle.check(conservation::check_drained(&node, &subscription, &counters));
+            if let Some(results) = subscription.results {
+                let topic = oracle.history.topics.get(&results).cloned().unwrap_or_default();
+                let stored = stored_count(cluster, &node, &topic);
+                oracle.check(conservation::check_results(&node, &subscription, &counters, stored));
+            }
+        }
+    }
+}
+
+/// Number of messages ever stored in a topic, according to one node.
+fn stored_count(cluster: &Cluster, node: &str, topic: &str) -> Option<u64> {
+    let (topic, shard) = split_shard(topic);
+    let topic = TopicName::parse(topic).ok()?;
+    let groups = replicas_by_node(cluster).into_iter().find(|(name, _)| name == node)?.1;
+    groups.iter().find_map(|group| group.read(|m| Some(matching_shard(m, shard)?.topic(&topic)?.next_offset)))
+}
+
+/// Splits a name from the history into the real name and the shard. In a sharded namespace, the history uses
+/// `name@shard`.
+fn split_shard(name: &str) -> (&str, Option<u32>) {
+    let (name, shard) = name.split_once('@').map_or((name, None), |(name, shard)| (name, Some(shard)));
+    (name, shard.and_then(|shard| shard.parse().ok()))
+}
+
+/// Returns the state machine's shard if it has the number `shard`. `None` selects the shard of an unsharded namespace.
+fn matching_shard(machine: &Machine, shard: Option<u32>) -> Option<&Shard> {
+    let placement = machine.shard()?.place();
+    let is_match =
+        placement.shards.is_sharded() == shard.is_some() && shard.is_none_or(|s| s == placement.shard);
+    machine.shard().filter(|_| is_match)
+}
+
+/// Checks the dead letters of every replica, and returns all messages that were dead-lettered or evicted.
+fn dead_or_evicted_messages(cluster: &Cluster, oracle: &mut Oracle) -> MessageSet {
+    let mut found = MessageSet::new();
+    for (node, groups) in replicas_by_node(cluster) {
+        for group in groups {
+            let check_replica =
+                |m: &Machine| m.shard().map(|s| dead_letters::check_replica(&node, &oracle.history, s));
+            match group.read(check_replica) {
+                Some(Ok(letters)) => {
+                    found.extend(letters);
+                    let evicted =
+                        |m: &Machine| m.shard().map(|s| backlog::evicted_messages(&oracle.history, s));
+                    found.extend(group.read(evicted).unwrap_or_default());
+                }
+                Some(Err(violation)) => oracle.report(violation),
+                None => {}
+            }
+        }
+    }
+    found
+}
+
+fn replicas_by_node(cluster: &Cluster) -> Vec<(String, Vec<Group>)> {
+    cluster.nodes.iter().map(|n| (n.host.clone(), n.groups())).collect()
+}
+
+/// The name, node and counters of every subscription that is known to exist, for every node.
+fn subscription_counters(cluster: &Cluster, oracle: &Oracle) -> Vec<(String, String, MessageCounters)> {
+    let existing = oracle.history.subscriptions.values().filter(|s| s.bound_at.is_some() && !s.deleted);
+    let names: Vec<String> = existing.map(|s| s.name.clone()).collect();
+    let mut found = Vec::new();
+    for (node, groups) in replicas_by_node(cluster) {
+        for name in &names {
+            let (plain, shard) = split_shard(name);
+            let Ok(parsed) = SubscriptionName::parse(plain) else { continue };
+            let view = |group: &Group| {
+                group.read(|m| matching_shard(m, shard).and_then(|shard| shard.subscription(&parsed)))
+            };
+            // Treat a subscription as not drained if it is missing, which would hide lost messages, or if it is still
+            // backfilling.
+            let not_drained = MessageCounters { ready: 1, ..MessageCounters::default() };
+            let view = groups.iter().find_map(view).filter(|view| view.backfills.is_empty());
+            let counters = view.map_or(not_drained, |view| view.counters);
+            found.push((name.clone(), node.clone(), counters));
+        }
+    }
+    found
+}

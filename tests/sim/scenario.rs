@@ -1,0 +1,370 @@
+//! Scenarios: scripted tests on the simulated cluster, for situations that random seeds are unlikely to produce.
+//!
+//! A scenario has no random faults and no workload. Its script starts clients, kills nodes, cuts links and advances
+//! simulated time explicitly. Nodes are identified by their IDs, starting at 1.
+
+use crate::cluster::ProcessState;
+use crate::determinism;
+use crate::plan::{Plan, host};
+use crate::rng::Rng;
+use crate::trace;
+use crate::world::World;
+use quorate_client::Client;
+use quorate_machine::{Shard, System};
+use quorate_node::Config;
+use quorate_storage::{SimDisk, Storage};
+use quorate_types::{GroupId, NodeId, Voter, simulation};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Time limit for each wait, in simulated time.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A simulated cluster, initially of three nodes, that a test controls step by step.
+pub struct Scenario {
+    world: World<'static>,
+    tasks_started: u64,
+}
+
+/// A client task that runs in the background while the scenario advances.
+pub struct ClientTask<T>(Rc<RefCell<Option<T>>>);
+
+impl<T> ClientTask<T> {
+    /// Whether the task has finished, so that [`Scenario::finish`] would return immediately.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+}
+
+impl Scenario {
+    /// Runs `script` on a new thread, once the cluster has formed. `configure` can change the configuration of the
+    /// nodes.
+    ///
+    /// # Panics
+    /// If the script panics.
+    pub fn run(
+        seed: u64,
+        configure: impl FnOnce(&mut Config) + Send + 'static,
+        script: impl FnOnce(&mut Self) + Send + 'static,
+    ) {
+        Self::run_unformed(seed, configure, |scenario| {
+            scenario.wait_until(|scenario| {
+                scenario.world.cluster.nodes.iter().all(|node| node.unready_reason().is_none())
+            });
+            script(scenario);
+        });
+    }
+
+    /// Like [`Scenario::run`], but starts the script while the nodes are still starting.
+    ///
+    /// # Panics
+    /// If the script panics.
+    pub fn run_unformed(
+        seed: u64,
+        configure: impl FnOnce(&mut Config) + Send + 'static,
+        script: impl FnOnce(&mut Self) + Send + 'static,
+    ) {
+        let thread = std::thread::Builder::new().name(format!("scenario {seed}")).stack_size(8 << 20);
+        let spawned = thread.spawn(move || {
+            determinism::enable(seed);
+            quorate_consensus::seed_thread(Rng::new(seed, "raft").next());
+            trace::start(false);
+            simulation::start(None);
+            let plan = Plan::from_seed(seed, Duration::ZERO).with_faults(&[]).with_config(configure);
+            script(&mut Self { world: World::without_clients(plan), tasks_started: 0 });
+        });
+        match spawned.map(std::thread::JoinHandle::join) {
+            Ok(Ok(())) => {}
+            Ok(Err(panic)) => std::panic::resume_unwind(panic),
+            Err(error) => unreachable!("cannot start a thread: {error}"),
+        }
+    }
+
+    /// Starts a client task on a new host. The client knows all nodes, or only the given one.
+    pub fn spawn<T: 'static, F: Future<Output = T>>(
+        &mut self,
+        only: Option<u64>,
+        work: impl FnOnce(Client) -> F + 'static,
+    ) -> ClientTask<T> {
+        let shared = Rc::clone(&self.world.shared);
+        self.spawn_host(async move {
+            let client = shared.client(&mut shared.rng("story"), only);
+            let Some(client) = client else { unreachable!("the node addresses are valid") };
+            work(client).await
+        })
+    }
+
+    fn spawn_host<T: 'static>(&mut self, work: impl Future<Output = T> + 'static) -> ClientTask<T> {
+        self.tasks_started += 1;
+        let done = Rc::new(RefCell::new(None));
+        let slot = Rc::clone(&done);
+        self.world.sim.client(format!("w{}", self.tasks_started), async move {
+            let result = work.await;
+            slot.borrow_mut().replace(result);
+            Ok(())
+        });
+        ClientTask(done)
+    }
+
+    /// Waits for a client task to finish and returns its result.
+    ///
+    /// # Panics
+    /// If the wait times out or an invariant is violated.
+    pub fn finish<T>(&mut self, task: &ClientTask<T>) -> T {
+        self.wait_until(|_| task.is_done());
+        let done = task.0.borrow_mut().take();
+        let Some(done) = done else { unreachable!("the task has finished") };
+        done
+    }
+
+    /// Runs a task with a client that knows all nodes, and returns its result.
+    pub fn run_client<T: 'static, F: Future<Output = T>>(
+        &mut self,
+        work: impl FnOnce(Client) -> F + 'static,
+    ) -> T {
+        let task = self.spawn(None, work);
+        self.finish(&task)
+    }
+
+    /// Advances the simulation until the condition holds.
+    ///
+    /// # Panics
+    /// If the wait times out or an invariant is violated.
+    pub fn wait_until(&mut self, condition: impl Fn(&Self) -> bool) {
+        let started = self.world.now();
+        while !condition(self) {
+            assert!(self.world.now() < started + WAIT_TIMEOUT, "timed out waiting for a condition");
+            self.step();
+        }
+    }
+
+    /// Enables a planted bug from now on.
+    pub fn enable_bug(&mut self, bug: &'static str) {
+        simulation::start(Some(bug));
+    }
+
+    /// The disk of a node.
+    #[must_use]
+    pub fn disk(&self, node: u64) -> SimDisk {
+        self.world.cluster.node(node_index(node)).disk.clone()
+    }
+
+    /// Advances the simulation by `time`.
+    ///
+    /// # Panics
+    /// If an invariant is violated.
+    pub fn advance(&mut self, time: Duration) {
+        let until = self.world.now() + time;
+        while self.world.now() < until {
+            self.step();
+        }
+    }
+
+    /// Simulated time since the start.
+    #[must_use]
+    pub fn now(&self) -> Duration {
+        self.world.now()
+    }
+
+    fn step(&mut self) {
+        let passed = self.world.step();
+        let violation = self.world.shared.oracle.borrow_mut().take_violation();
+        assert!(passed, "{violation:?}");
+    }
+
+    /// Asks a node to transfer leadership of all groups that it leads.
+    pub fn transfer_leadership(&self, node: u64) {
+        self.world.cluster.nodes[node_index(node)].transfer_leadership();
+    }
+
+    /// The voters and the learners of a group, as seen by `node`. Both are empty if the group is not running on that
+    /// node.
+    #[must_use]
+    pub fn members(&self, node: u64, group: GroupId) -> (Vec<u64>, Vec<u64>) {
+        let groups = self.world.cluster.nodes[node_index(node)].groups();
+        let members = groups.iter().find(|g| g.id() == group).map(quorate_consensus::Group::members);
+        let nodes = |of: &BTreeSet<Voter>| of.iter().map(|voter| voter.node.get()).collect();
+        members.map(|members| (nodes(&members.voters), nodes(&members.learners))).unwrap_or_default()
+    }
+
+    /// Cuts or restores the links between a node and all other nodes. Clients can still reach the node.
+    pub fn set_isolated(&mut self, node: u64, partitioned: bool) {
+        let others = (1..=self.node_count()).filter(|other| *other != node);
+        others.for_each(|other| self.set_partitioned(node, other, partitioned));
+    }
+
+    /// Cuts or restores the link between two nodes.
+    pub fn set_partitioned(&mut self, one: u64, other: u64, partitioned: bool) {
+        if partitioned {
+            self.world.sim.partition(host_name(one), host_name(other));
+        } else {
+            self.world.sim.repair(host_name(one), host_name(other));
+        }
+    }
+
+    /// Turns name resolution on or off.
+    pub fn set_names_resolve(&mut self, resolve: bool) {
+        crate::net::set_names_resolve(resolve);
+    }
+
+    /// Holds all traffic between two nodes until it is released.
+    pub fn hold(&mut self, one: u64, other: u64) {
+        self.world.sim.hold(host_name(one), host_name(other));
+    }
+
+    /// Delivers the held traffic between two nodes, in order.
+    pub fn release(&mut self, one: u64, other: u64) {
+        self.world.sim.release(host_name(one), host_name(other));
+    }
+
+    /// Shuts a node down gracefully, which writes a checkpoint, and waits until it is ready again.
+    pub fn restart(&mut self, node: u64) {
+        self.world.cluster.nodes[node_index(node)].stop();
+        self.wait_until(|scenario| !scenario.is_ready(node));
+        self.wait_until(|scenario| scenario.is_ready(node));
+    }
+
+    /// Sets the memory usage that a node reads.
+    pub fn set_memory_used(&self, node: u64, bytes: u64) {
+        self.world.cluster.nodes[node_index(node)].memory.set_used(bytes);
+    }
+
+    /// Sets the maximum latency of each operation of a node's row store.
+    pub fn set_store_latency(&self, node: u64, latency_max: Duration) {
+        self.world.cluster.nodes[node_index(node)].store.set_latency(latency_max);
+    }
+
+    /// Sets the maximum latency of each operation of a node's disk.
+    pub fn set_disk_latency(&self, node: u64, latency_max: Duration) {
+        self.world.cluster.nodes[node_index(node)].disk.set_latency(latency_max);
+    }
+
+    /// Changes the capacity of a node's disk so that `bytes` are free.
+    pub fn set_disk_free(&self, node: u64, bytes: u64) {
+        let disk = &self.world.cluster.nodes[node_index(node)].disk;
+        disk.set_capacity(disk.used_bytes() + bytes);
+    }
+
+    /// Kills a node's process.
+    pub fn kill(&mut self, node: u64) {
+        self.world.cluster.nodes[node_index(node)].kill(&mut self.world.sim);
+    }
+
+    /// Starts a node that was killed.
+    pub fn start(&mut self, node: u64) {
+        self.world.cluster.nodes[node_index(node)].start(&mut self.world.sim);
+    }
+
+    /// Starts an additional node, which joins the cluster. Returns its ID.
+    pub fn join(&mut self) -> u64 {
+        self.world.cluster.join(&mut self.world.sim, &self.world.plan);
+        self.node_count()
+    }
+
+    /// Tells the simulator that a node is about to be removed, so it may exit and must not be restarted.
+    pub fn retire(&mut self, node: u64) {
+        self.world.cluster.nodes[node_index(node)].retired.set(true);
+    }
+
+    /// Whether a node's process has exited or was killed.
+    #[must_use]
+    pub fn has_exited(&self, node: u64) -> bool {
+        self.world.cluster.nodes[node_index(node)].process() != ProcessState::Up
+    }
+
+    fn node_count(&self) -> u64 {
+        self.world.cluster.nodes.len() as u64
+    }
+
+    /// Reads the state of the system group on a node. Returns `None` if the group is not running there.
+    #[must_use]
+    pub fn system<T>(&self, node: u64, inspect: impl FnOnce(&System) -> T) -> Option<T> {
+        let groups = self.world.cluster.nodes[node_index(node)].groups();
+        let group = groups.iter().find(|group| group.id() == GroupId::SYSTEM)?;
+        group.read(|machine| machine.system().map(inspect))
+    }
+
+    /// Whether a node is ready.
+    #[must_use]
+    pub fn is_ready(&self, node: u64) -> bool {
+        self.world.cluster.nodes[node_index(node)].unready_reason().is_none()
+    }
+
+    /// The groups that run on a node.
+    #[must_use]
+    pub fn groups(&self, node: u64) -> Vec<GroupId> {
+        self.world.cluster.nodes[node_index(node)].groups().iter().map(quorate_consensus::Group::id).collect()
+    }
+
+    /// Whether a shard is closed, as seen by `node`.
+    #[must_use]
+    pub fn is_closed(&self, node: u64, shard: GroupId) -> bool {
+        let groups = self.world.cluster.nodes[node_index(node)].groups();
+        let group = groups.iter().find(|group| group.id() == shard);
+        group.is_some_and(|group| group.read(|m| m.shard().is_some_and(Shard::is_closed)))
+    }
+
+    /// Whether a shard is being restored, as seen by `node`.
+    #[must_use]
+    pub fn is_restoring(&self, node: u64, shard: GroupId) -> bool {
+        let groups = self.world.cluster.nodes[node_index(node)].groups();
+        let group = groups.iter().find(|group| group.id() == shard);
+        group.is_some_and(|group| group.read(|m| m.shard().is_some_and(Shard::is_restoring)))
+    }
+
+    /// Whether a shard has blocks that its leader still has to scan, as seen by `node`. Returns `None` if the shard is
+    /// not running there.
+    #[must_use]
+    pub fn has_scan(&self, node: u64, shard: GroupId) -> Option<bool> {
+        let groups = self.world.cluster.nodes[node_index(node)].groups();
+        let group = groups.iter().find(|group| group.id() == shard)?;
+        Some(group.read(|m| m.shard().is_some_and(Shard::has_scan)))
+    }
+
+    /// The node that leads a group.
+    #[must_use]
+    pub fn leader(&self, group: GroupId) -> Option<u64> {
+        (1..=self.node_count()).find(|node| self.leads(*node, group))
+    }
+
+    /// Whether a node considers itself the leader of a group.
+    #[must_use]
+    pub fn leads(&self, node: u64, group: GroupId) -> bool {
+        let groups = self.world.cluster.nodes[node_index(node)].groups();
+        groups.iter().any(|g| g.id() == group && g.leadership().borrow().me)
+    }
+
+    /// Opens the storage of a node that is down, calls `inspect` with it, and closes it.
+    pub fn with_storage<T: 'static>(
+        &mut self,
+        node: u64,
+        inspect: impl AsyncFnOnce(&Storage) -> T + 'static,
+    ) -> T {
+        let machine = &self.world.cluster.nodes[node_index(node)];
+        let (disk, store) = (machine.disk.mount(), machine.store.mount());
+        let options = self.world.plan.storage_options();
+        let task = self.spawn_host(async move {
+            match Storage::open(disk, store, options).await {
+                Ok(storage) => {
+                    let result = inspect(&storage).await;
+                    storage.close().await;
+                    result
+                }
+                Err(error) => unreachable!("cannot open the undamaged storage: {error}"),
+            }
+        });
+        self.finish(&task)
+    }
+}
+
+/// A node's host name in the simulated network.
+fn host_name(node: u64) -> String {
+    host(NodeId::new(node))
+}
+
+fn node_index(node: u64) -> usize {
+    usize::try_from(node - 1).unwrap_or_default()
+}
