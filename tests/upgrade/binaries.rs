@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "cc5dfeb13cb1b433b6ea3d090f4d344b84df9344";
+pub(crate) const OLDER_COMMIT: &str = "7e6fa3fbb5dc8a2c11c8ab9caac555c15e5dcd5f";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
