@@ -136,7 +136,7 @@ async fn run_node(config: Config, environment: Environment, control: &ProcessCon
 /// Transfers leadership of every group that this node leads to another voter.
 async fn transfer_leadership(control: &ProcessControl) {
     let groups = control.node.borrow().as_ref().map(Node::groups).unwrap_or_default();
-    for group in groups.iter().filter(|group| group.leadership().borrow().me) {
+    for group in groups.iter().filter(|group| group.leadership().borrow().is_leader) {
         let me = group.leadership().borrow().leader;
         let other = group.members().voters.into_iter().find(|voter| Some(*voter) != me);
         if let Some(other) = other {
@@ -152,7 +152,7 @@ fn remove_voter(control: &ProcessControl) {
     let Some(node) = control.voter_to_remove.take() else { return };
     let groups = control.node.borrow().as_ref().map(Node::groups).unwrap_or_default();
     for group in groups {
-        if group.id() == GroupId::SYSTEM || !group.leadership().borrow().me {
+        if group.id() == GroupId::SYSTEM || !group.leadership().borrow().is_leader {
             continue;
         }
         let voters = group.members().voters.into_iter().filter(|voter| voter.node != node).collect();

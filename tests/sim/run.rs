@@ -190,7 +190,7 @@ fn check_failover_without_dns(world: &mut World<'_>) {
 
 fn leaderless_group(world: &World<'_>) -> Option<String> {
     let groups: Vec<_> = world.cluster.nodes.iter().flat_map(SimNode::groups).collect();
-    let is_led = |id| groups.iter().any(|group| group.id() == id && group.leadership().borrow().me);
+    let is_led = |id| groups.iter().any(|group| group.id() == id && group.leadership().borrow().is_leader);
     let leaderless = groups.iter().find(|group| !is_led(group.id()))?;
     Some(format!("group {} has no leader", leaderless.id()))
 }
@@ -290,7 +290,7 @@ fn trace_replicas(world: &World<'_>) {
                 status.role,
                 status.leadership.term,
                 status.leadership.leader.map(|leader| leader.node),
-                status.last,
+                status.last_index,
                 status.committed,
                 status.applied,
                 status.members.voters,

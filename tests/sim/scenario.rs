@@ -334,7 +334,7 @@ impl Scenario {
     #[must_use]
     pub fn leads(&self, node: u64, group: GroupId) -> bool {
         let groups = self.world.cluster.nodes[node_index(node)].groups();
-        groups.iter().any(|g| g.id() == group && g.leadership().borrow().me)
+        groups.iter().any(|g| g.id() == group && g.leadership().borrow().is_leader)
     }
 
     /// Opens the storage of a node that is down, calls `inspect` with it, and closes it.

@@ -216,7 +216,7 @@ impl World<'_> {
     fn supervise(&mut self) {
         for node_index in 0..self.cluster.nodes.len() {
             let node = self.cluster.node(node_index);
-            let torn = node.disk.is_cut() && self.torn_writes.contains(&node_index);
+            let torn = node.disk.is_power_cut() && self.torn_writes.contains(&node_index);
             if torn || node.process() == ProcessState::Exited {
                 self.handle_exit(node_index, torn);
             }
@@ -266,9 +266,9 @@ impl World<'_> {
             .iter()
             .filter(|group| {
                 let all = |members: quorate_consensus::Members| {
-                    members.voters.len() as u64 == NODES && !members.changing
+                    members.voters.len() as u64 == NODES && !members.is_changing
                 };
-                group.leadership().borrow().me && all(group.members()) && all(group.applied_members())
+                group.leadership().borrow().is_leader && all(group.members()) && all(group.applied_members())
             })
             .map(quorate_consensus::Group::id)
             .collect();
@@ -288,5 +288,5 @@ impl World<'_> {
 }
 
 fn leads(node: &SimNode, wanted: impl Fn(GroupId) -> bool) -> bool {
-    node.groups().iter().any(|group| wanted(group.id()) && group.leadership().borrow().me)
+    node.groups().iter().any(|group| wanted(group.id()) && group.leadership().borrow().is_leader)
 }

@@ -48,7 +48,7 @@ impl Cluster {
         let spec = ClusterSpec {
             binary: binaries.older.clone(),
             directory: directory.path().to_owned(),
-            ports: Ports::free(NODES)?,
+            ports: Ports::find_free(NODES)?,
             arguments: ARGUMENTS.iter().map(|&argument| argument.to_owned()).collect(),
         };
         let processes = LocalCluster::new(&spec);

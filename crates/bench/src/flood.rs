@@ -1,5 +1,6 @@
 //! The producer loop for [`Pace::Flood`](crate::Pace::Flood), which offers messages at a fixed rate and ignores
-//! backpressure. Messages that cannot be sent in time are skipped, not queued.
+//! backpressure. Messages that cannot be sent in time are skipped, not queued. A producer's *window* is its limit on
+//! unconfirmed messages.
 
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
@@ -52,23 +53,26 @@ impl<T: Target + 'static> ProducerTask<T> {
         let payloads = PayloadBuilder::new(self.load.message_bytes);
         let subject = format!("{}.{}", self.load.subject, self.index);
         let topics = Arc::clone(&self.topics);
-        let (mut handled, mut sent) = (0, 0);
-        while self.should_send(handled, started_at, Instant::now()) {
+        // `next_index` counts the messages that were sent or skipped.
+        let (mut next_index, mut sent) = (0, 0);
+        while self.should_send(next_index, started_at, Instant::now()) {
             let elapsed = started_at.elapsed();
             // Skip messages that are overdue because the window was full or the generator was too slow.
-            handled = scheduled_count(rate, elapsed.saturating_sub(LATENESS_MAX)).max(handled);
-            if handled >= scheduled_count(rate, elapsed) {
-                let next =
-                    started_at + Duration::from_secs_f64((handled + 1) as f64 / rate.max(f64::MIN_POSITIVE));
+            next_index = scheduled_count(rate, elapsed.saturating_sub(LATENESS_MAX)).max(next_index);
+            if next_index >= scheduled_count(rate, elapsed) {
+                let next = started_at
+                    + Duration::from_secs_f64((next_index + 1) as f64 / rate.max(f64::MIN_POSITIVE));
                 sleep_until(next.max(Instant::now() + SLEEP_MIN)).await;
                 continue;
             }
-            let topic =
-                topics.iter().cycle().nth(usize::try_from(handled).unwrap_or_default() % topics.len().max(1));
+            let topic = topics
+                .iter()
+                .cycle()
+                .nth(usize::try_from(next_index).unwrap_or_default() % topics.len().max(1));
             let payload = payloads.build(self.started.elapsed());
             let sent_at = Instant::now();
             let send_result = self.producer.send(topic.map_or("", String::as_str), &subject, payload).await;
-            handled += 1;
+            next_index += 1;
             sent += 1;
             // A send that fails immediately is counted like a failed confirm.
             let confirm = send_result.ok();
@@ -80,7 +84,7 @@ impl<T: Target + 'static> ProducerTask<T> {
         let (failed, latency) = confirms.await.map_err(|_| BenchError::Cancelled)?;
         let offered = match self.load.until {
             StopCondition::Elapsed(duration) => scheduled_count(rate, duration),
-            StopCondition::Messages(_) => handled,
+            StopCondition::Messages(_) => next_index,
         };
         let flood = FloodStats { offered, sent, failed };
         Ok(ProducerResult {
@@ -99,11 +103,11 @@ async fn await_confirms<T: Target>(
 ) -> (u64, LatencyHistogram) {
     let (mut latency, mut failed) = (LatencyHistogram::new(), 0);
     while let Some((sent_at, confirm)) = sent.recv().await {
-        let confirmed = match confirm {
+        let is_confirmed = match confirm {
             Some(confirm) => confirm.await.is_ok(),
             None => false,
         };
-        if confirmed {
+        if is_confirmed {
             latency.record(sent_at.elapsed());
             counters.confirmed.fetch_add(1, Ordering::Relaxed);
         } else {

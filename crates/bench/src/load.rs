@@ -139,9 +139,9 @@ pub async fn run<T: Target + 'static>(
     let (layout, load) = (load.layout(), Arc::new(load));
     let counters = Arc::new(Counters::default());
     let started = Instant::now();
-    let (done, finished) = watch::channel(false);
+    let (stop_sender, stop_receiver) = watch::channel(false);
     let mut consumers = JoinSet::new();
-    let shared = (started, Arc::clone(&counters), finished);
+    let shared = (started, Arc::clone(&counters), stop_receiver);
     if !load.consume_after_publishing {
         spawn_consumers(target, &load, &shared, &mut consumers).await?;
     }
@@ -164,7 +164,7 @@ pub async fn run<T: Target + 'static>(
     for task in producer_tasks {
         producers.spawn(task.run(Arc::clone(&counters)));
     }
-    let produced = monitor.wait_for_producers(&mut producers, &mut consumers).await?;
+    let producer_results = monitor.wait_for_producers(&mut producers, &mut consumers).await?;
     if load.consume_after_publishing {
         monitor.started_at = Instant::now();
         spawn_consumers(target, &load, &shared, &mut consumers).await?;
@@ -174,24 +174,24 @@ pub async fn run<T: Target + 'static>(
     }
     let elapsed = monitor.started_at.elapsed();
     // Without consumers, the channel may have no receiver.
-    let _ = done.send(true);
-    let delivered = merge_latencies(consumers).await?;
-    Ok(build_report(&load, &produced, delivered, elapsed))
+    let _ = stop_sender.send(true);
+    let delivery_latency = merge_latencies(consumers).await?;
+    Ok(build_report(&load, &producer_results, delivery_latency, elapsed))
 }
 
 /// Connects all consumers and spawns a task for each.
 async fn spawn_consumers<T: Target + 'static>(
     target: &T,
     load: &Load,
-    (started, counters, finished): &(Instant, Arc<Counters>, watch::Receiver<bool>),
+    (started, counters, stop_receiver): &(Instant, Arc<Counters>, watch::Receiver<bool>),
     tasks: &mut ConsumerTasks<T::Error>,
 ) -> Result<(), BenchError<T::Error>> {
-    let subscriptions = load.layout();
-    let consumers = subscriptions.all_subscriptions().flat_map(|s| repeat_n(s, load.consumers as usize));
+    let layout = load.layout();
+    let consumers = layout.all_subscriptions().flat_map(|s| repeat_n(s, load.consumers as usize));
     for (index, subscription) in (0..).zip(consumers) {
         let consumer =
             target.consumer(&subscription, index, load.credit).await.map_err(BenchError::Consume)?;
-        tasks.spawn(consume::<T>(consumer, *started, Arc::clone(counters), finished.clone()));
+        tasks.spawn(consume::<T>(consumer, *started, Arc::clone(counters), stop_receiver.clone()));
     }
     Ok(())
 }
@@ -213,13 +213,13 @@ impl<'a, P: FnMut(Progress)> Monitor<'a, P> {
 
     async fn tick(&mut self) -> Progress {
         self.ticks.tick().await;
-        let now = Progress {
+        let progress = Progress {
             elapsed: self.started_at.elapsed(),
             confirmed: self.counters.confirmed.load(Ordering::Relaxed),
             delivered: self.counters.delivered.load(Ordering::Relaxed),
         };
-        (self.progress)(now);
-        now
+        (self.progress)(progress);
+        progress
     }
 
     async fn wait_for_producers<E: Error + 'static>(
@@ -227,7 +227,7 @@ impl<'a, P: FnMut(Progress)> Monitor<'a, P> {
         producers: &mut JoinSet<Result<ProducerResult, BenchError<E>>>,
         consumers: &mut ConsumerTasks<E>,
     ) -> Result<Vec<ProducerResult>, BenchError<E>> {
-        let mut produced = Vec::new();
+        let mut producer_results = Vec::new();
         let mut stall_detector = StallDetector::new();
         while !producers.is_empty() {
             check_consumers(consumers)?;
@@ -241,13 +241,13 @@ impl<'a, P: FnMut(Progress)> Monitor<'a, P> {
             tokio::select! {
                 biased;
                 ended = producers.join_next() => match ended {
-                    Some(joined) => produced.push(joined.map_err(|_| BenchError::Cancelled)??),
+                    Some(joined) => producer_results.push(joined.map_err(|_| BenchError::Cancelled)??),
                     None => break,
                 },
                 _ = self.tick() => {}
             }
         }
-        Ok(produced)
+        Ok(producer_results)
     }
 
     async fn wait_for_deliveries<E: Error + 'static>(
@@ -258,13 +258,13 @@ impl<'a, P: FnMut(Progress)> Monitor<'a, P> {
         let mut stall_detector = StallDetector::new();
         loop {
             check_consumers(consumers)?;
-            let now = self.tick().await;
-            let expected = now.confirmed * u64::from(subscriptions);
-            if now.delivered >= expected {
+            let progress = self.tick().await;
+            let expected = progress.confirmed * u64::from(subscriptions);
+            if progress.delivered >= expected {
                 return Ok(());
             }
-            if stall_detector.unchanged_for(now.delivered) > DELIVERY_STALL_TIMEOUT {
-                let delivered = now.delivered;
+            if stall_detector.unchanged_for(progress.delivered) > DELIVERY_STALL_TIMEOUT {
+                let delivered = progress.delivered;
                 return Err(BenchError::DeliveriesStalled {
                     delivered,
                     expected,
@@ -278,20 +278,20 @@ impl<'a, P: FnMut(Progress)> Monitor<'a, P> {
 /// Detects that a counter has stopped increasing.
 struct StallDetector {
     last: u64,
-    since: Instant,
+    changed_at: Instant,
 }
 
 impl StallDetector {
     fn new() -> Self {
-        Self { last: 0, since: Instant::now() }
+        Self { last: 0, changed_at: Instant::now() }
     }
 
     /// Records the counter's current value and returns how long it has been unchanged.
     fn unchanged_for(&mut self, value: u64) -> Duration {
         if value != self.last {
-            *self = Self { last: value, since: Instant::now() };
+            *self = Self { last: value, changed_at: Instant::now() };
         }
-        self.since.elapsed()
+        self.changed_at.elapsed()
     }
 }
 
@@ -306,31 +306,32 @@ fn check_consumers<E: Error + 'static>(consumers: &mut ConsumerTasks<E>) -> Resu
 async fn merge_latencies<E: Error + 'static>(
     mut consumers: ConsumerTasks<E>,
 ) -> Result<LatencyHistogram, BenchError<E>> {
-    let mut all = LatencyHistogram::new();
+    let mut merged = LatencyHistogram::new();
     while let Some(joined) = consumers.join_next().await {
-        all.merge(&joined.map_err(|_| BenchError::Cancelled)??);
+        merged.merge(&joined.map_err(|_| BenchError::Cancelled)??);
     }
-    Ok(all)
+    Ok(merged)
 }
 
 fn build_report(
     load: &Load,
-    produced: &[ProducerResult],
-    delivered: LatencyHistogram,
+    producer_results: &[ProducerResult],
+    delivery_latency: LatencyHistogram,
     elapsed: Duration,
 ) -> Report {
     let mut latency = LatencyHistogram::new();
-    produced.iter().for_each(|p| latency.merge(&p.latency));
-    let confirmed = produced.iter().map(|p| p.confirmed).sum();
-    let publishing = produced.iter().map(|p| p.elapsed).max().unwrap_or_default();
-    let flood = produced.iter().filter_map(|p| p.flood).reduce(FloodStats::merge);
+    producer_results.iter().for_each(|p| latency.merge(&p.latency));
+    let confirmed = producer_results.iter().map(|p| p.confirmed).sum();
+    let publish_time = producer_results.iter().map(|p| p.elapsed).max().unwrap_or_default();
+    let flood = producer_results.iter().filter_map(|p| p.flood).reduce(FloodStats::merge);
     Report {
         flood,
         producers: load.producers,
         window: load.window,
         message_bytes: load.message_bytes,
-        publish: StageStats::new(confirmed, load.message_bytes, publishing, &latency),
-        deliver: (load.consumers > 0)
-            .then(|| StageStats::new(delivered.count(), load.message_bytes, elapsed, &delivered)),
+        publish: StageStats::new(confirmed, load.message_bytes, publish_time, &latency),
+        deliver: (load.consumers > 0).then(|| {
+            StageStats::new(delivery_latency.count(), load.message_bytes, elapsed, &delivery_latency)
+        }),
     }
 }

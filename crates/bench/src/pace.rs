@@ -8,7 +8,8 @@ use tokio::time::Instant;
 /// How fast a load publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// Closed loop: publish as fast as the windows allow. Measures throughput.
+    /// Closed loop: publish as fast as each producer's window (its limit on unconfirmed messages) allows. Measures
+    /// throughput.
     ClosedLoop,
     /// Open loop: publish at a fixed rate, whether or not the broker keeps up. Measures latency from each message's
     /// scheduled time, so that a stall counts for every message that it delays. This avoids coordinated omission.

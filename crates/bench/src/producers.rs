@@ -1,5 +1,5 @@
-//! The producer task of a load: publishes as fast as its window allows or at a fixed rate, and records confirm
-//! latencies.
+//! The producer task of a load: publishes as fast as its window (the limit on unconfirmed messages) allows or at a
+//! fixed rate, and records confirm latencies.
 
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
@@ -50,9 +50,9 @@ impl<T: Target + 'static> ProducerTask<T> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let started_at = Instant::now();
         let confirms = tokio::spawn(await_confirms::<T>(receiver, counters, self.topics.len() > 1));
-        let sent = self.send_all(started_at, sender).await;
+        let send_result = self.send_all(started_at, sender).await;
         let (confirmed, latency) = confirms.await.map_err(|_| BenchError::Cancelled)??;
-        sent?;
+        send_result?;
         Ok(ProducerResult { confirmed, latency, elapsed: started_at.elapsed(), flood: None })
     }
 
@@ -62,8 +62,8 @@ impl<T: Target + 'static> ProducerTask<T> {
         let payloads = PayloadBuilder::new(self.load.message_bytes);
         for topic in self.topics.iter() {
             let payload = payloads.build(self.started.elapsed());
-            let sent = self.producer.send(topic, &self.load.subject, payload).await;
-            sent.map_err(BenchError::Publish)?.await.map_err(BenchError::Publish)?;
+            let send_result = self.producer.send(topic, &self.load.subject, payload).await;
+            send_result.map_err(BenchError::Publish)?.await.map_err(BenchError::Publish)?;
             counters.confirmed.fetch_add(1, Ordering::Relaxed);
         }
         Ok(self)
@@ -72,7 +72,7 @@ impl<T: Target + 'static> ProducerTask<T> {
     async fn send_all(
         mut self,
         started_at: Instant,
-        sent: ConfirmSender<T>,
+        confirm_sender: ConfirmSender<T>,
     ) -> Result<(), BenchError<T::Error>> {
         let payloads = PayloadBuilder::new(self.load.message_bytes);
         let subject = format!("{}.{}", self.load.subject, self.index);
@@ -88,7 +88,7 @@ impl<T: Target + 'static> ProducerTask<T> {
             let confirm = self.producer.send(topic, &subject, payload).await.map_err(BenchError::Publish)?;
             // The window limits the length of this channel. If the channel is closed, a confirm has failed and the
             // confirm task returns that error.
-            if sent.send((send_time, confirm)).is_err() {
+            if confirm_sender.send((send_time, confirm)).is_err() {
                 return Ok(());
             }
         }

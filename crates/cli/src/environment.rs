@@ -6,18 +6,19 @@ use std::collections::BTreeSet;
 
 const PREFIX: &str = "QUORATE_";
 
-/// Returns the names in `present` that start with `QUORATE_` but match no setting, and are probably typos.
+/// Returns those of `names` that start with `QUORATE_` but match no setting, and are probably typos.
 ///
 /// Such a name deserves only a warning, because an orchestrator may set its own variables. For a service called
 /// `quorate`, Kubernetes sets `QUORATE_SERVICE_HOST`, `QUORATE_PORT` and others.
-pub(crate) fn unknown_variables(present: impl Iterator<Item = String>) -> Vec<String> {
-    let mut known = known_variables(&Cli::command());
-    known.insert(crate::profiles::FILE_VARIABLE.to_owned());
-    let foreign = |name: &str| {
+pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
+    let mut known_names = known_variables(&Cli::command());
+    known_names.insert(crate::profiles::FILE_VARIABLE.to_owned());
+    let is_from_kubernetes = |name: &str| {
         name.starts_with("QUORATE_PORT") || name.contains("_SERVICE_") || name.contains("_PORT_")
     };
-    let typo = |name: &String| name.starts_with(PREFIX) && !known.contains(name) && !foreign(name);
-    present.filter(typo).collect()
+    let is_typo =
+        |name: &String| name.starts_with(PREFIX) && !known_names.contains(name) && !is_from_kubernetes(name);
+    names.filter(is_typo).collect()
 }
 
 fn known_variables(command: &clap::Command) -> BTreeSet<String> {

@@ -176,7 +176,8 @@ impl Failure {
     }
 }
 
-/// Describes a node that exited by the error that it printed, if there is one, instead of by the end of its log.
+/// Describes a process error. For a node that exited with an error message, shows that message instead of the end of
+/// the node's log.
 pub(crate) fn describe_process_error(error: &ProcessError) -> String {
     // The log is shared with earlier runs, so an error in it says nothing about a process that a signal ended.
     if let ProcessError::Exited { name, exit, log, tail } = error

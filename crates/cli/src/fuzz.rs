@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 fn bytes(source: &mut Source<'_>) -> Bytes {
-    if source.flip() { source.text().into() } else { source.bytes(20).into() }
+    if source.boolean() { source.text().into() } else { source.bytes(20).into() }
 }
 
 fn message(source: &mut Source<'_>) -> Message {
@@ -73,9 +73,9 @@ fn fuzz_profiles() {
     run!(|source, seen| {
         let profile = Profile {
             nodes: vec![source.text()],
-            user: source.flip().then(|| source.text()),
-            password_file: source.flip().then(|| source.text().into()),
-            insecure: source.flip(),
+            user: source.boolean().then(|| source.text()),
+            password_file: source.boolean().then(|| source.text().into()),
+            insecure: source.boolean(),
             ..Profile::default()
         };
         let profiles = BTreeMap::from([(source.text(), profile)]);

@@ -4,10 +4,10 @@ use crate::args::{COMMON_OPTIONS, Cli, ClientArgs};
 use clap::{Arg, Args, Command, CommandFactory};
 
 /// A heading of the overview, and the name and summary of each command under it.
-type Group = (&'static str, &'static [(&'static str, &'static str)]);
+type CommandGroup = (&'static str, &'static [(&'static str, &'static str)]);
 
 /// The left column of the overview, with the commands that a beginner needs first.
-const LEFT: &[Group] = &[
+const LEFT_COLUMN: &[CommandGroup] = &[
     (
         "Start",
         &[
@@ -39,7 +39,7 @@ const LEFT: &[Group] = &[
     ),
 ];
 
-const RIGHT: &[Group] = &[
+const RIGHT_COLUMN: &[CommandGroup] = &[
     (
         "Cluster",
         &[
@@ -71,7 +71,7 @@ const RIGHT: &[Group] = &[
     ),
 ];
 
-/// Half of a terminal with 80 columns, and a gap.
+/// Width of the left column in characters: half of a terminal with 80 columns, and a gap.
 const LEFT_WIDTH: usize = 42;
 
 /// clap removes these styles when the output is not a terminal.
@@ -93,7 +93,7 @@ pub(crate) fn command() -> Command {
     Cli::command()
         .override_help(overview())
         .mut_arg("output", |output| output.hide(true))
-        .mut_subcommands(fold_common)
+        .mut_subcommands(collapse_common_options)
 }
 
 /// Returns the text of `quorate options`.
@@ -113,7 +113,7 @@ pub(crate) fn render_common_options(page: Command) -> String {
 }
 
 fn overview() -> String {
-    let (left, right) = (column(LEFT), column(RIGHT));
+    let (left, right) = (column(LEFT_COLUMN), column(RIGHT_COLUMN));
     let mut text = format!(
         "Quorate is a clustered, durable publish/subscribe broker.\n\
          {BOLD}Usage:{RESET} quorate <COMMAND> [OPTIONS]     New here? Start with `quorate dev`.\n\n"
@@ -129,7 +129,7 @@ fn overview() -> String {
     )
 }
 
-fn column(groups: &[Group]) -> Vec<String> {
+fn column(groups: &[CommandGroup]) -> Vec<String> {
     let names = groups.iter().flat_map(|(_, commands)| commands.iter().map(|(name, _)| name.len()));
     let width = names.max().unwrap_or_default();
     let mut lines = Vec::new();
@@ -141,7 +141,7 @@ fn column(groups: &[Group]) -> Vec<String> {
 }
 
 /// Replaces the descriptions of the common options by a list of their names at the end of the help.
-fn fold_common(command: Command) -> Command {
+fn collapse_common_options(command: Command) -> Command {
     let is_common = |argument: &Arg| argument.get_help_heading() == Some(COMMON_OPTIONS);
     let common = command.get_arguments().filter(|argument| is_common(argument)).filter_map(Arg::get_long);
     let names: Vec<String> = common.chain(["output"]).map(|name| format!("--{name}")).collect();
@@ -151,7 +151,7 @@ fn fold_common(command: Command) -> Command {
     command
         .after_help(format!("{examples}{COMMON_OPTIONS} (see `quorate options`):\n  {}", lines.join("\n  ")))
         .mut_args(|argument| if is_common(&argument) { argument.hide(true) } else { argument })
-        .mut_subcommands(fold_common)
+        .mut_subcommands(collapse_common_options)
 }
 
 /// Joins the lines of each paragraph, so that clap can wrap them to the terminal's width. Indented lines are kept.
@@ -171,7 +171,7 @@ mod tests {
     fn overview_lists_every_command_once() {
         let cli = Cli::command();
         let mut commands: Vec<&str> = cli.get_subcommands().map(Command::get_name).collect();
-        let groups = LEFT.iter().chain(RIGHT);
+        let groups = LEFT_COLUMN.iter().chain(RIGHT_COLUMN);
         let mut listed: Vec<&str> = groups.flat_map(|(_, commands)| commands.iter().map(|c| c.0)).collect();
         // The last line of the overview names this command.
         listed.push("options");

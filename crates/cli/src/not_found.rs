@@ -30,16 +30,16 @@ const COMMANDS_SUGGESTING_CREATE: &[&str] = &[
     "user roles",
 ];
 
-/// Commands whose error also reports how many messages they did not process, so it must be kept.
+/// Commands whose error also reports how many messages they did not process, so the original message must be kept.
 const COMMANDS_REPORTING_PROGRESS: &[&str] = &["import", "move"];
 
 /// A kind of named object.
 struct Kind {
     reason: Reason,
     noun: &'static str,
-    /// The ids of the arguments that can name one.
+    /// The clap ids of the arguments that can name an object of this kind.
     arguments: &'static [&'static str],
-    /// The command that creates one, without the name.
+    /// The command that creates an object of this kind, without the object's name.
     create: Option<&'static str>,
 }
 
@@ -64,7 +64,10 @@ const KINDS: &[Kind] = &[
 pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failure {
     let (Failure::Refused(refusal), Some(client)) = (&failure, &invocation.client) else { return failure };
     let Some(kind) = KINDS.iter().find(|kind| kind.reason == refusal.reason) else { return failure };
-    let existing = tokio::time::timeout(LIST_TIMEOUT, list(kind, client, invocation)).await.ok().flatten();
+    let existing = tokio::time::timeout(LIST_TIMEOUT, list_existing_names(kind, client, invocation))
+        .await
+        .ok()
+        .flatten();
     let typed = kind.arguments.iter().flat_map(|id| invocation.values(id));
     let Some(name) = missing_name(typed, &refusal.message, existing.as_deref()) else {
         // The object was just created, exists on other shards only, or was not named on the command line.
@@ -78,7 +81,7 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
 }
 
 /// Returns the typed name that does not exist. One command can name several objects, so the node's `message` must also
-/// mention the name. Its wording does not matter.
+/// mention the name. The wording of the message does not matter.
 fn missing_name<'a>(
     typed: impl Iterator<Item = &'a str>,
     message: &str,
@@ -108,8 +111,9 @@ impl Kind {
             Reason::TopicNotFound | Reason::SubscriptionNotFound | Reason::ProducerNotFound
         );
         let is_elsewhere = is_in_namespace && namespace != NamespaceName::DEFAULT;
-        let place = if is_elsewhere { format!(" in namespace `{namespace}`") } else { String::new() };
-        let mut parts = vec![format!("{} `{name}` does not exist{place}", self.noun)];
+        let namespace_suffix =
+            if is_elsewhere { format!(" in namespace `{namespace}`") } else { String::new() };
+        let mut parts = vec![format!("{} `{name}` does not exist{namespace_suffix}", self.noun)];
         parts.extend(existing.map(|existing| suggest::alternatives(self.noun, name, existing)));
         let is_typo = existing.is_some_and(|existing| suggest::closest(name, existing).is_some());
         if let Some(create) =
@@ -127,12 +131,12 @@ impl Kind {
     }
 }
 
-async fn list(kind: &Kind, args: &ClientArgs, invocation: &Invocation) -> Option<Vec<String>> {
+async fn list_existing_names(kind: &Kind, args: &ClientArgs, invocation: &Invocation) -> Option<Vec<String>> {
     let client = lazy_client(args).ok()?;
-    names(&client, kind.reason, invocation.values("subscription").next().unwrap_or_default()).await.ok()
+    fetch_names(&client, kind.reason, invocation.values("subscription").next().unwrap_or_default()).await.ok()
 }
 
-async fn names(client: &Client, reason: Reason, subscription: &str) -> Result<Vec<String>, CallError> {
+async fn fetch_names(client: &Client, reason: Reason, subscription: &str) -> Result<Vec<String>, CallError> {
     Ok(match reason {
         Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
         Reason::SubscriptionNotFound => client.subscriptions().await?.into_iter().map(|s| s.name).collect(),

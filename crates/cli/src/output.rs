@@ -1,5 +1,7 @@
 //! Writes results as text or JSON, and shows progress on a terminal.
 //!
+//! Throughout this crate, a *document* is the JSON form of a result, which `--output json` prints.
+//!
 //! Control characters are escaped in all output to a terminal, because the text may come from other users. Files
 //! and pipes receive the exact bytes.
 

@@ -42,10 +42,10 @@ pub(crate) enum ParseError {
 
 pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), ParseError> {
     let mut command = help::command();
-    let for_profile = without_connection_variables(command.clone());
+    let profile_command = without_connection_variables(command.clone());
     // Errors are ignored here, because the profile may supply an option that another option requires.
-    if let Ok(first) = for_profile.clone().ignore_errors(true).try_get_matches_from(&arguments)
-        && let (_, typed) = innermost(&first)
+    if let Ok(first) = profile_command.clone().ignore_errors(true).try_get_matches_from(&arguments)
+        && let (_, typed) = innermost_subcommand(&first)
         && let Some(name) = profile_name(typed)
     {
         let output = Output::new(first.get_one("output").copied().unwrap_or(Format::Text));
@@ -53,17 +53,17 @@ pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), P
             .map_err(|failure| ParseError::Profile(output, Box::new(failure)))?;
         let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
         arguments.splice(end..end, options);
-        command = for_profile;
+        command = profile_command;
     }
     let matches = command.try_get_matches_from(arguments).map_err(ParseError::Arguments)?;
     let cli = Cli::from_arg_matches(&matches).map_err(ParseError::Arguments)?;
-    let (command, typed) = innermost(&matches);
+    let (command, typed) = innermost_subcommand(&matches);
     let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
     Ok((cli, Invocation { command, client, arguments: typed.clone() }))
 }
 
 /// Returns the full name and the arguments of the subcommand.
-fn innermost(mut matches: &ArgMatches) -> (String, &ArgMatches) {
+fn innermost_subcommand(mut matches: &ArgMatches) -> (String, &ArgMatches) {
     let mut names = Vec::new();
     while let Some((name, inner)) = matches.subcommand() {
         names.push(name);
@@ -72,13 +72,13 @@ fn innermost(mut matches: &ArgMatches) -> (String, &ArgMatches) {
     (names.join(" "), matches)
 }
 
-fn text<'a>(matches: &'a ArgMatches, id: &str) -> Option<&'a String> {
+fn string_value<'a>(matches: &'a ArgMatches, id: &str) -> Option<&'a String> {
     matches.try_get_one(id).ok().flatten()
 }
 
-/// Returns true if the command has [`ClientArgs`]. Only they declare `--namespace`, which always has a value.
+/// Returns true if the command has [`ClientArgs`]. No other arguments declare `--namespace`, which always has a value.
 fn has_client_args(matches: &ArgMatches) -> bool {
-    text(matches, "namespace").is_some()
+    string_value(matches, "namespace").is_some()
 }
 
 fn is_on_command_line(matches: &ArgMatches, id: &str) -> bool {
@@ -90,7 +90,7 @@ fn is_on_command_line(matches: &ArgMatches, id: &str) -> bool {
 /// `bench` and `prove` start their own cluster by default, so they ignore `QUORATE_PROFILE`. An exported variable must
 /// not direct their load at a real cluster.
 fn profile_name(typed: &ArgMatches) -> Option<&String> {
-    text(typed, PROFILE)
+    string_value(typed, PROFILE)
         .filter(|name| !name.is_empty() && (has_client_args(typed) || is_on_command_line(typed, PROFILE)))
 }
 

@@ -17,9 +17,14 @@ pub(crate) struct Peeker<'a> {
 }
 
 impl<'a> Peeker<'a> {
-    /// Creates a peeker that requests pages of up to `needed` messages. It ignores `options.limit`.
-    pub(crate) fn new(client: Client, subscription: &'a str, mut options: PeekOptions, needed: u64) -> Self {
-        options.limit = u32::try_from(needed).unwrap_or(u32::MAX).min(PAGE_MESSAGES_MAX);
+    /// Creates a peeker that requests pages of up to `messages_max` messages. It ignores `options.limit`.
+    pub(crate) fn new(
+        client: Client,
+        subscription: &'a str,
+        mut options: PeekOptions,
+        messages_max: u64,
+    ) -> Self {
+        options.limit = u32::try_from(messages_max).unwrap_or(u32::MAX).min(PAGE_MESSAGES_MAX);
         Self { client, subscription, options, page: Vec::new().into_iter(), is_last_page: false }
     }
 

@@ -44,7 +44,7 @@ pub(crate) struct Profiles {
 impl Profiles {
     /// Reads the user's profiles. A missing file contains no profiles.
     pub(crate) fn load() -> Result<Self, Failure> {
-        let path = location()?;
+        let path = file_path()?;
         let text = read(&path)?;
         let mut by_name = parse(&text).map_err(|why| invalid(&path, &why))?;
         for (name, profile) in &mut by_name {
@@ -110,7 +110,7 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Profile>, String> {
     })
 }
 
-fn location() -> Result<PathBuf, Failure> {
+fn file_path() -> Result<PathBuf, Failure> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let directory = || variable("XDG_CONFIG_HOME").or_else(|| Some(std::env::home_dir()?.join(".config")));
     variable(FILE_VARIABLE)

@@ -52,19 +52,19 @@ struct EchoGuard(Option<Termios>);
 
 impl EchoGuard {
     fn disable_echo() -> Self {
-        let Ok(before) = tcgetattr(std::io::stdin()) else { return Self(None) };
-        let mut silent = before.clone();
+        let Ok(original) = tcgetattr(std::io::stdin()) else { return Self(None) };
+        let mut silent = original.clone();
         silent.local_modes.remove(LocalModes::ECHO);
         let set = tcsetattr(std::io::stdin(), OptionalActions::Flush, &silent);
-        Self(set.ok().map(|()| before))
+        Self(set.ok().map(|()| original))
     }
 }
 
 impl Drop for EchoGuard {
     fn drop(&mut self) {
-        if let Some(before) = &self.0 {
+        if let Some(original) = &self.0 {
             // If the terminal was closed, there is nothing to restore.
-            let _ = tcsetattr(std::io::stdin(), OptionalActions::Flush, before);
+            let _ = tcsetattr(std::io::stdin(), OptionalActions::Flush, original);
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 const EXIT_INTERRUPTED: i32 = 130;
 /// Signals within this time of the first one count as the same signal. The `timeout` program sends its signal twice:
 /// to the process, and then to the process group.
-const REPEAT_WINDOW: Duration = Duration::from_millis(50);
+const DUPLICATE_WINDOW: Duration = Duration::from_millis(50);
 
 /// Reports the first SIGINT or SIGTERM to a command.
 ///
@@ -19,13 +19,13 @@ pub(crate) struct Signals(watch::Receiver<Option<&'static str>>);
 
 impl Signals {
     pub(crate) fn catch() -> Result<Self, Failure> {
-        let on = |kind| signal(kind).map_err(|source| Failure::Runtime { source });
-        let mut signals = (on(SignalKind::interrupt())?, on(SignalKind::terminate())?);
+        let listen = |kind| signal(kind).map_err(|source| Failure::Runtime { source });
+        let mut signals = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
         let (first, receiver) = watch::channel(None);
         tokio::spawn(async move {
-            if first.send(Some(next(&mut signals).await)).is_ok() {
-                let _ = timeout(REPEAT_WINDOW, ignore_all(&mut signals)).await;
-                next(&mut signals).await;
+            if first.send(Some(next_signal(&mut signals).await)).is_ok() {
+                let _ = timeout(DUPLICATE_WINDOW, ignore_all(&mut signals)).await;
+                next_signal(&mut signals).await;
             }
             std::process::exit(EXIT_INTERRUPTED);
         });
@@ -58,7 +58,7 @@ impl Signals {
     }
 }
 
-async fn next((interrupt, terminate): &mut (Signal, Signal)) -> &'static str {
+async fn next_signal((interrupt, terminate): &mut (Signal, Signal)) -> &'static str {
     tokio::select! {
         biased;
         _ = interrupt.recv() => "SIGINT",
@@ -68,6 +68,6 @@ async fn next((interrupt, terminate): &mut (Signal, Signal)) -> &'static str {
 
 async fn ignore_all(signals: &mut (Signal, Signal)) {
     loop {
-        next(signals).await;
+        next_signal(signals).await;
     }
 }

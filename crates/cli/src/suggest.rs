@@ -1,6 +1,6 @@
 //! Helps with a mistyped name by showing the names that exist.
 
-/// A longer list does not fit into one line of an error message.
+/// Maximum number of names to list. A longer list does not fit into one line of an error message.
 const LISTED_MAX: usize = 8;
 
 /// Returns the existing name that `typed` is most likely a misspelling of.

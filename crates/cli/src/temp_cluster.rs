@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// A cluster forms in a second or two, but a busy machine needs longer.
+/// Time limit for the nodes to become ready. A cluster forms in a second or two, but a busy machine needs longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time for the nodes to stop. It is short, because their data is about to be deleted.
+/// Time after which a stopping node is killed. A node needs up to 10 s for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Node processes and their data directory. Dropping it kills the nodes and deletes the directory.
@@ -38,14 +38,14 @@ impl TempCluster {
         let spec = ClusterSpec {
             binary: current_binary()?,
             directory: directory.path().to_owned(),
-            ports: Ports::free(nodes)?,
+            ports: Ports::find_free(nodes)?,
             arguments: arguments.iter().map(|&a| a.to_owned()).collect(),
         };
         let mut processes = LocalCluster::new(&spec);
         processes.start_all()?;
         let mut startup_time = Duration::ZERO;
         let ready =
-            processes.wait_ready(READY_TIMEOUT, |_, took| startup_time = startup_time.max(took)).await;
+            processes.wait_ready(READY_TIMEOUT, |_, elapsed| startup_time = startup_time.max(elapsed)).await;
         let mut cluster = Self { processes, directory, startup_time };
         if let Err(error) = ready {
             // Keep the directory, because the error refers to a log file in it.

@@ -30,7 +30,8 @@ pub(crate) fn escape_line(text: &str) -> String {
     escape(text.as_bytes()).replace('\n', "\\n")
 }
 
-/// C0, DEL and C1, the Unicode line and paragraph separators, and the characters that change the direction of text.
+/// Returns true for control characters (C0, DEL and C1), the Unicode line and paragraph separators, and the characters
+/// that change the direction of text.
 fn is_control(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -15,6 +15,7 @@ use tonic::{Response, Status};
 const PAGE_SIZE: u32 = 1_000;
 
 impl Client {
+    /// Calls the admin service with retries. `attempt` sends the request to one node.
     pub(crate) async fn admin<Q, T, F, A>(&self, request: Q, attempt: F) -> CallOutcome<T>
     where
         Q: Clone + prost::Message,
@@ -32,8 +33,8 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_EXISTS`, `INVALID_ARGUMENT`, or no answer.
     pub async fn create_namespace(&self, namespace: &str, shards: u32) -> Result<v1::Namespace, CallError> {
         let request = v1::CreateNamespaceRequest { namespace: namespace.to_owned(), shards };
-        let called = self.admin(request, async |mut admin, r| admin.create_namespace(r).await);
-        called.await.result.map(|response| response.namespace.unwrap_or_default())
+        let call = self.admin(request, async |mut admin, r| admin.create_namespace(r).await);
+        call.await.result.map(|response| response.namespace.unwrap_or_default())
     }
 
     /// Deletes an empty namespace. After a timeout, the deletion may be incomplete. The namespace then refuses new
@@ -211,8 +212,8 @@ impl Client {
             producer: producer.to_owned(),
             shard: self.shard,
         };
-        let called = self.admin(request, async |mut admin, r| admin.describe_producer(r).await);
-        called.await.result.map(|response| response.producer.unwrap_or_default())
+        let call = self.admin(request, async |mut admin, r| admin.describe_producer(r).await);
+        call.await.result.map(|response| response.producer.unwrap_or_default())
     }
 
     /// Lists all producers, sorted by name.
@@ -265,8 +266,8 @@ impl Client {
             subscription: subscription.to_owned(),
             ..Default::default()
         };
-        let changed = self.change(request, async |mut admin, r| admin.purge_subscription(r).await);
-        changed.await.map(|response| response.messages)
+        let change = self.change(request, async |mut admin, r| admin.purge_subscription(r).await);
+        change.await.map(|response| response.messages)
     }
 
     /// Cancels the scheduled message at `offset` of a topic. Returns the number of subscriptions in which it was
@@ -278,8 +279,8 @@ impl Client {
     pub async fn cancel_scheduled(&self, topic: &str, offset: u64) -> Result<u32, CallError> {
         let (namespace, topic) = (self.namespace_name(), topic.to_owned());
         let request = v1::CancelScheduledRequest { namespace, topic, offset, request_id: None, shard: None };
-        let changed = self.change(request, async |mut admin, r| admin.cancel_scheduled(r).await);
-        changed.await.map(|response| response.subscriptions)
+        let change = self.change(request, async |mut admin, r| admin.cancel_scheduled(r).await);
+        change.await.map(|response| response.subscriptions)
     }
 
     /// Moves a subscription to an offset, a time or a mark. All unsettled messages are removed, including leased ones.
@@ -295,8 +296,8 @@ impl Client {
             to: to.into_proto(),
             ..Default::default()
         };
-        let changed = self.change(request, async |mut admin, r| admin.seek_subscription(r).await);
-        changed.await.map(|response| response.messages)
+        let change = self.change(request, async |mut admin, r| admin.seek_subscription(r).await);
+        change.await.map(|response| response.messages)
     }
 
     /// Saves a subscription's progress for [`SeekTo::Mark`], replacing a mark with the same name. A mark does not
@@ -385,16 +386,16 @@ pub(crate) fn binding(topic: &str, subscription: &str, filter: &str) -> v1::Bind
     }
 }
 
-/// Fetches all pages of a listing. `page` returns the items after a name, and whether more follow.
-async fn all_pages<T, F, A>(name: impl Fn(&T) -> &str, page: F) -> Result<Vec<T>, CallError>
+/// Fetches all pages of a listing. `fetch_page` returns the items after a name, and whether more follow.
+async fn all_pages<T, F, A>(name_of: impl Fn(&T) -> &str, fetch_page: F) -> Result<Vec<T>, CallError>
 where
     F: Fn(String) -> A,
     A: Future<Output = Result<(Vec<T>, bool), CallError>>,
 {
     let mut all: Vec<T> = Vec::new();
     loop {
-        let (items, more) = page(all.last().map(&name).unwrap_or_default().to_owned()).await?;
-        let is_last = !more || items.is_empty();
+        let (items, has_more) = fetch_page(all.last().map(&name_of).unwrap_or_default().to_owned()).await?;
+        let is_last = !has_more || items.is_empty();
         all.extend(items);
         if is_last {
             return Ok(all);
@@ -403,9 +404,9 @@ where
 }
 
 /// Treats "not found" as success if a delete was retried, because the earlier attempt may have succeeded.
-fn ignore_not_found_on_retry<T>(response: CallOutcome<T>, missing: Reason) -> Result<(), CallError> {
+fn ignore_not_found_on_retry<T>(response: CallOutcome<T>, not_found_reason: Reason) -> Result<(), CallError> {
     match response.result {
-        Err(CallError::Refused(refusal)) if response.retried && refusal.reason == missing => Ok(()),
+        Err(CallError::Refused(refusal)) if response.retried && refusal.reason == not_found_reason => Ok(()),
         result => result.map(|_| ()),
     }
 }

@@ -27,10 +27,10 @@ impl Backoff {
 
     /// Returns the next delay: a random value between half of its nominal length and all of it.
     pub(crate) fn next_delay(&mut self) -> Duration {
-        let full = self.next;
-        self.next = (full * 2).min(DELAY_MAX);
-        let half = u64::try_from((full / 2).as_micros()).unwrap_or(u64::MAX).max(1);
-        full / 2 + Duration::from_micros(self.entropy.next_u64() % half)
+        let nominal_delay = self.next;
+        self.next = (nominal_delay * 2).min(DELAY_MAX);
+        let half_micros = u64::try_from((nominal_delay / 2).as_micros()).unwrap_or(u64::MAX).max(1);
+        nominal_delay / 2 + Duration::from_micros(self.entropy.next_u64() % half_micros)
     }
 }
 

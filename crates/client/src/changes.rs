@@ -69,9 +69,9 @@ impl Client {
         A: Future<Output = Result<Response<Q::Response>, Status>>,
     {
         if self.may_be_single_shard() {
-            let changed = self.change_shard(request.clone().with_shard(self.shard), &attempt).await;
-            if self.shard.is_some() || !is_wrong_shard(&changed) {
-                return changed;
+            let result = self.change_shard(request.clone().with_shard(self.shard), &attempt).await;
+            if self.shard.is_some() || !is_wrong_shard(&result) {
+                return result;
             }
         }
         let shards = self.shards().await?;
@@ -97,7 +97,7 @@ impl Client {
     {
         let mut state = self.changes.state.lock().await;
         loop {
-            let session = self.session(&mut state).await?;
+            let session = self.take_session(&mut state).await?;
             let request_id = v1::RequestId { session: session.id, sequence: session.next_sequence };
             // Set before the call, because the caller can drop this future while the change is in flight.
             state.abandoned = Some(session.id);
@@ -116,6 +116,7 @@ impl Client {
                         continue;
                     }
                 }
+                // The session stays abandoned, so the next change closes it and opens a new one.
                 Err(_) => {}
             }
             return result;
@@ -123,7 +124,7 @@ impl Client {
     }
 
     /// Takes the session for the next change out of `state`, or opens a new one.
-    async fn session(&self, state: &mut State) -> Result<Session, CallError> {
+    async fn take_session(&self, state: &mut State) -> Result<Session, CallError> {
         let timeout = (self.options.call_timeout * SESSION_TIMEOUT_PER_CALL).max(SESSION_TIMEOUT_MIN);
         if let Some(session) = state.abandoned {
             self.close_session(session).await?;
@@ -138,18 +139,17 @@ impl Client {
             shard: self.shard,
             timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
         };
-        let opened =
-            self.call(request, async |channel, r| PublisherClient::new(channel).open_session(r).await);
-        let id = opened.await.result?.session;
+        let call = self.call(request, async |channel, r| PublisherClient::new(channel).open_session(r).await);
+        let id = call.await.result?.session;
         Ok(Session { id, next_sequence: 1, last_used: Instant::now() })
     }
 
     async fn close_session(&self, session: u64) -> Result<(), CallError> {
         let request =
             v1::CloseSessionRequest { namespace: self.namespace_name(), topic: String::new(), session };
-        let closed =
+        let call =
             self.call(request, async |channel, r| PublisherClient::new(channel).close_session(r).await);
-        match closed.await.result {
+        match call.await.result {
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => Ok(()),
             // The session ended with its namespace.
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::NamespaceNotFound => Ok(()),

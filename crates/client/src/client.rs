@@ -112,9 +112,10 @@ impl Client {
         Self { layout: Arc::clone(&self.layout), shard: self.shard, ..Self::from_nodes(nodes, options) }
     }
 
-    /// Returns a clone whose attempt timeout and call timeout are `time`.
-    pub(crate) fn with_timeout(&self, time: Duration) -> Self {
-        let options = ClientOptions { attempt_timeout: time, call_timeout: time, ..(*self.options).clone() };
+    /// Returns a clone whose attempt timeout and call timeout are both `duration`.
+    pub(crate) fn with_timeout(&self, duration: Duration) -> Self {
+        let options =
+            ClientOptions { attempt_timeout: duration, call_timeout: duration, ..(*self.options).clone() };
         Self { options: Arc::new(options), ..self.clone() }
     }
 
@@ -171,24 +172,27 @@ impl Client {
         let mut route = self.nodes.route();
         let mut backoff = self.backoff();
         let mut retried = false;
-        let sending = sending_time(request.encoded_len());
-        let (limit, after) = (self.options.attempt_timeout + sending, self.options.call_timeout + sending);
+        let send_time = sending_time(request.encoded_len());
+        let (attempt_timeout, call_timeout) =
+            (self.options.attempt_timeout + send_time, self.options.call_timeout + send_time);
         loop {
-            let response = self.attempt(&mut route, limit, |channel| attempt(channel, request.clone()));
-            let last = match response.await {
+            let response =
+                self.attempt(&mut route, attempt_timeout, |channel| attempt(channel, request.clone()));
+            let last_error = match response.await {
                 Ok(value) => return CallOutcome { result: Ok(value), retried },
                 Err(refusal) => refusal,
             };
-            if last.reason.kind() == Kind::Refused {
-                if last.reason == Reason::WrongShard {
+            if last_error.reason.kind() == Kind::Refused {
+                if last_error.reason == Reason::WrongShard {
                     self.layout.clear();
                 }
-                return CallOutcome { result: Err(CallError::Refused(last)), retried };
+                return CallOutcome { result: Err(CallError::Refused(last_error)), retried };
             }
             retried = true;
             let pause = backoff.next_delay();
-            if started.elapsed() + pause >= after {
-                let error = CallError::TimedOut { after, nodes: self.nodes.names(), last };
+            if started.elapsed() + pause >= call_timeout {
+                let error =
+                    CallError::TimedOut { after: call_timeout, nodes: self.nodes.names(), last: last_error };
                 return CallOutcome { result: Err(error), retried };
             }
             sleep(pause).await;

@@ -29,9 +29,8 @@ impl Client {
     /// # Errors
     /// [`CallError::TimedOut`] when no node answers.
     pub async fn stats(&self, limit: u32) -> Result<Vec<v1::NodeStats>, CallError> {
-        let called =
-            self.call(v1::StatsRequest { limit }, async |channel, r| cluster(channel).stats(r).await);
-        called.await.result.map(|response| response.nodes)
+        let call = self.call(v1::StatsRequest { limit }, async |channel, r| cluster(channel).stats(r).await);
+        call.await.result.map(|response| response.nodes)
     }
 
     /// Transfers the leadership of a group to `node`, or to the most up-to-date voter. Returns the ID of the new
@@ -41,8 +40,8 @@ impl Client {
     /// `INVALID_ARGUMENT` if the group does not exist or the node is not one of its voters; [`CallError::TimedOut`].
     pub async fn transfer_leader(&self, group: u64, node: Option<u64>) -> Result<u64, CallError> {
         let request = v1::TransferLeaderRequest { group, node: node.unwrap_or_default() };
-        let called = self.call(request, async |channel, r| cluster(channel).transfer_leader(r).await);
-        called.await.result.map(|answer| answer.node)
+        let call = self.call(request, async |channel, r| cluster(channel).transfer_leader(r).await);
+        call.await.result.map(|answer| answer.node)
     }
 
     /// Spreads leaders evenly over the nodes, and reports which replicas are moving.
@@ -50,9 +49,8 @@ impl Client {
     /// # Errors
     /// [`CallError::TimedOut`].
     pub async fn rebalance(&self) -> Result<v1::RebalanceResponse, CallError> {
-        let called =
-            self.call(v1::RebalanceRequest {}, async |channel, r| cluster(channel).rebalance(r).await);
-        called.await.result
+        let call = self.call(v1::RebalanceRequest {}, async |channel, r| cluster(channel).rebalance(r).await);
+        call.await.result
     }
 
     /// Prepares a node for shutdown: moves leadership and clients to other nodes, and checks that each of its groups
@@ -79,9 +77,9 @@ impl Client {
     /// # Errors
     /// [`CallError::TimedOut`].
     pub async fn undrain(&self, node: u64) -> Result<(), CallError> {
-        let called =
+        let call =
             self.call(v1::UndrainRequest { node }, async |channel, r| cluster(channel).undrain(r).await);
-        called.await.result.map(drop)
+        call.await.result.map(drop)
     }
 
     /// Starts moving all replicas off a node. [`Self::status`] lists the node until it has none left.
@@ -90,8 +88,8 @@ impl Client {
     /// `QUORUM_AT_RISK` if too few nodes would remain or another node is down; `NODE_NOT_FOUND`;
     /// [`CallError::TimedOut`].
     pub async fn remove_node(&self, node: u64) -> Result<(), CallError> {
-        let called = self
+        let call = self
             .call(v1::RemoveNodeRequest { node }, async |channel, r| cluster(channel).remove_node(r).await);
-        called.await.result.map(drop)
+        call.await.result.map(drop)
     }
 }

@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Commit {
-    /// Settlements, keyed by subscription, consumer identity and attach epoch.
+    /// Settlements, keyed by subscription, consumer identity and epoch (the number of the consumer's attach).
     settles: BTreeMap<(String, Bytes, u64), Vec<Settle>>,
     publishes: Vec<(String, Message)>,
     /// The shards of the deliveries.

@@ -1,4 +1,5 @@
-//! Redrives and discards dead letters: failed messages that a subscription no longer delivers, but still stores.
+//! Redrives (requeues) and discards dead letters: failed messages that a subscription no longer delivers, but still
+//! stores.
 
 use crate::client::Client;
 use crate::error::CallError;
@@ -31,7 +32,7 @@ impl Client {
         subscription: &str,
         ranges: &[v1::DeadLetterRange],
     ) -> Result<RedriveResult, CallError> {
-        self.redrive_from(subscription, ranges, false).await
+        self.redrive_ranges(subscription, ranges, false).await
     }
 
     /// Like [`Client::redrive`], but for a subscription of a dead-letter topic: moves its queued messages back to the
@@ -47,10 +48,10 @@ impl Client {
         subscription: &str,
         positions: &[v1::DeadLetterRange],
     ) -> Result<RedriveResult, CallError> {
-        self.redrive_from(subscription, positions, true).await
+        self.redrive_ranges(subscription, positions, true).await
     }
 
-    async fn redrive_from(
+    async fn redrive_ranges(
         &self,
         subscription: &str,
         ranges: &[v1::DeadLetterRange],
@@ -65,11 +66,11 @@ impl Client {
                 to_origin,
                 ..Default::default()
             };
-            let done =
+            let response =
                 client.change(request, async |mut admin, r| admin.redrive_dead_letters(r).await).await?;
-            Ok((done.messages, done.remaining))
+            Ok((response.messages, response.remaining))
         };
-        self.in_steps(ranges, step).await
+        self.run_in_steps(ranges, step).await
     }
 
     /// Deletes dead letters of a subscription, and returns their number. See [`Client::redrive`] for `ranges`.
@@ -85,16 +86,16 @@ impl Client {
             let (namespace, subscription) = (self.namespace_name(), subscription.to_owned());
             let request =
                 v1::DiscardDeadLettersRequest { namespace, subscription, ranges, ..Default::default() };
-            let done =
+            let response =
                 client.change(request, async |mut admin, r| admin.discard_dead_letters(r).await).await?;
-            Ok((done.messages, done.remaining))
+            Ok((response.messages, response.remaining))
         };
-        Ok(self.in_steps(ranges, step).await?.messages)
+        Ok(self.run_in_steps(ranges, step).await?.messages)
     }
 
-    /// Repeats `step` on each shard until all ranges are done or the backlog is full. A step returns the number of
-    /// messages that it has handled, and the rest of the range in which it stopped.
-    async fn in_steps<F>(
+    /// Repeats `step`, which sends one request, on each shard until all ranges are done or the backlog is full. A step
+    /// returns the number of messages that it has handled, and the rest of the range in which it stopped.
+    async fn run_in_steps<F>(
         &self,
         ranges: &[v1::DeadLetterRange],
         step: impl Fn(Self, Vec<v1::DeadLetterRange>) -> F,

@@ -3,7 +3,7 @@
 
 use crate::client::Client;
 use crate::error::CallError;
-use crate::reader::{StoredMessage, client_of, decode_run};
+use crate::reader::{StoredMessage, decode_run, reader_client};
 use quorate_types::{Millis, NodeId};
 use quorate_wire::v1;
 
@@ -87,7 +87,7 @@ pub struct MessageTrace {
     pub index: u64,
     /// Subscriptions that are bound to the topic or that have or had the message, sorted by name.
     pub routes: Vec<TraceRoute>,
-    /// Start of the responding node's settlement history, in log time. Earlier settlements may be missing.
+    /// Start of the responding node's settlement history, by the shard's clock. Earlier settlements may be missing.
     pub history_since: Millis,
 }
 
@@ -124,7 +124,8 @@ impl Client {
             linearizable: options.linearizable,
             shard: self.shard,
         };
-        let response = self.call(request, async |channel, r| client_of(channel).peek(r).await).await.result?;
+        let response =
+            self.call(request, async |channel, r| reader_client(channel).peek(r).await).await.result?;
         let mut messages = Vec::new();
         for peeked in response.runs {
             let (status, run) = (peeked.status.unwrap_or_default(), peeked.run.unwrap_or_default());
@@ -158,7 +159,7 @@ impl Client {
             shard: self.shard,
         };
         let response =
-            self.call(request, async |channel, r| client_of(channel).trace(r).await).await.result?;
+            self.call(request, async |channel, r| reader_client(channel).trace(r).await).await.result?;
         let message = response.run.and_then(|run| decode_run(self.shard, run).next()).transpose();
         let route = |route: v1::TraceRoute| TraceRoute {
             outcome: route.outcome(),

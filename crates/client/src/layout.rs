@@ -1,5 +1,5 @@
 //! A cache of a namespace's layout: its number of shards, and which topics are spread over all of them. A topic that is
-//! not spread is stored on its *home shard*.
+//! not spread is stored on its *home shard*, which is computed from the topic's name.
 //!
 //! A request without a shard succeeds if the namespace has one shard, so the client fetches the layout only after a
 //! `WRONG_SHARD` refusal. Publishers use the cache for every message. A stale entry only costs a retry, because a shard
@@ -22,6 +22,7 @@ const TOPICS_MAX: usize = 10_000;
 pub(crate) struct Layout {
     /// Number of shards, or 0 if unknown.
     shards: AtomicU32,
+    /// Whether each topic is spread, by topic name.
     spread: Mutex<BTreeMap<String, bool>>,
 }
 
@@ -84,8 +85,8 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn shards(&self) -> Result<Shards, CallError> {
         let request = v1::DescribeNamespaceRequest { namespace: self.namespace_name() };
-        let called = self.admin(request, async |mut admin, r| admin.describe_namespace(r).await);
-        let groups = called.await.result?.namespace.unwrap_or_default().groups.len();
+        let call = self.admin(request, async |mut admin, r| admin.describe_namespace(r).await);
+        let groups = call.await.result?.namespace.unwrap_or_default().groups.len();
         let shards = Shards::new(u32::try_from(groups).unwrap_or(u32::MAX)).map_err(|error| {
             CallError::Refused(Refusal::new(
                 Reason::NotReady,
@@ -132,12 +133,12 @@ impl Client {
         let is_spread = match self.layout.is_spread(topic) {
             Some(is_spread) => is_spread,
             None => {
-                let found = self.fetch_is_spread(shards, topic).await?;
-                if let Some(is_spread) = found {
+                let fetched_spread = self.fetch_is_spread(shards, topic).await?;
+                if let Some(is_spread) = fetched_spread {
                     self.layout.set_spread(topic, is_spread);
                 }
                 // A topic that does not exist yet would be created automatically on its home shard.
-                found.unwrap_or(false)
+                fetched_spread.unwrap_or(false)
             }
         };
         if !is_spread {
@@ -168,8 +169,8 @@ impl Client {
         topic: &str,
     ) -> Result<Option<bool>, CallError> {
         match self.shard_client(shards.home_shard(topic)).describe_topic(topic).await {
-            Ok(found) => {
-                let config = found.topic.unwrap_or_default().config.unwrap_or_default();
+            Ok(response) => {
+                let config = response.topic.unwrap_or_default().config.unwrap_or_default();
                 Ok(Some(config.spread_by_key))
             }
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::TopicNotFound => Ok(None),

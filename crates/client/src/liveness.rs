@@ -21,6 +21,7 @@ pub(crate) struct LivenessProbe {
     check_timeout: Duration,
     /// When the next health check is due.
     next_check: Instant,
+    /// Can be set earlier than `next_check`: it is moved only when polled, which keeps `reset` cheap.
     timer: Pin<Box<Sleep>>,
     check: Option<HealthCheck>,
 }

@@ -113,7 +113,7 @@ impl Message {
 /// Pairs messages with consecutive numbers from `first`. Saturates, so that a bad `first` from a node cannot cause a
 /// panic.
 pub(crate) fn numbered(first: u64, messages: Vec<Bytes>) -> impl Iterator<Item = (u64, Bytes)> {
-    (0..).zip(messages).map(move |(after, message)| (first.saturating_add(after), message))
+    (0..).zip(messages).map(move |(index, message)| (first.saturating_add(index), message))
 }
 
 /// A node sent bytes that are not a valid message.

@@ -33,7 +33,9 @@ pub(crate) struct Nodes {
 /// The node that one call or stream is using. It stays with that node until the node fails.
 pub(crate) struct Route {
     nodes: Arc<Nodes>,
+    /// Index of the current node in the configured addresses.
     index: usize,
+    /// An unlisted node from a leader hint. If set, it is used instead of `index`.
     hinted: Option<String>,
 }
 
@@ -71,8 +73,9 @@ impl Nodes {
     /// Checks over a new connection whether a node responds within `check_timeout`. A node that accepts the connection
     /// and closes it is at its connection limit, and counts as alive.
     pub(crate) fn check_health(&self, address: &str, check_timeout: Duration) -> HealthCheck {
-        let mut all = self.health_checks.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(check) = all.get(address).and_then(WeakShared::upgrade).filter(|a| a.peek().is_none()) {
+        let mut checks = self.health_checks.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(check) = checks.get(address).and_then(WeakShared::upgrade).filter(|a| a.peek().is_none())
+        {
             return check;
         }
         // A hung node must fail by the check's timeout. An earlier connect error would make it look like a node that
@@ -85,7 +88,7 @@ impl Nodes {
             quorate_wire::ping(channel).await.is_ok() || connect.probe(&node).await.is_ok()
         };
         let check = async move { timeout(check_timeout, is_alive).await.unwrap_or(false) }.boxed().shared();
-        all.extend(check.downgrade().map(|weak| (address.to_owned(), weak)));
+        checks.extend(check.downgrade().map(|weak| (address.to_owned(), weak)));
         check
     }
 
@@ -123,8 +126,8 @@ impl Route {
 
     /// Leaves a failed node for the hinted `leader`, or otherwise for the next configured node.
     pub(crate) fn fail_over(&mut self, leader: Option<&str>) {
-        let was_hinted = self.hinted.take();
-        if let Some(leader) = leader.filter(|l| !l.is_empty() && was_hinted.as_deref() != Some(l)) {
+        let previous_hint = self.hinted.take();
+        if let Some(leader) = leader.filter(|l| !l.is_empty() && previous_hint.as_deref() != Some(l)) {
             if let Some(index) = self.nodes.addresses.iter().position(|a| a == leader)
                 && index != self.index
             {

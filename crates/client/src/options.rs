@@ -191,7 +191,8 @@ pub struct ConsumerOptions {
     pub credit: u32,
     /// Limit on the total size of messages that have arrived and that the application has not taken yet. Default 32 MiB.
     ///
-    /// Above the limit, deliveries pause until the application has taken half of it. Messages that are already in
+    /// Above the limit, deliveries pause until the prefetched size has fallen to half of the limit. Messages that are
+    /// already in
     /// flight still arrive, which adds up to about 12 MiB for each shard. A message that is larger than the limit is
     /// delivered like any other. Network buffers and the allocator add overhead: with the default and messages of 1 MB,
     /// a process uses about 150 MB.
@@ -199,8 +200,8 @@ pub struct ConsumerOptions {
     /// Consumers with a higher priority are served first. In a shared subscription, messages go to the consumers of the highest
     /// priority that have credit. In a failover subscription, the consumer with the highest priority is active. Default 0.
     pub priority: i32,
-    /// Maximum number of messages to deliver from each shard. The consumer ends when they are settled, and uses up no
-    /// attempts of other messages. A redelivery counts again. Default 0: no limit.
+    /// Maximum number of messages to deliver from each shard. The consumer ends when they are settled. No further
+    /// message is leased, so none loses a delivery attempt. A redelivery counts as a message. Default 0: no limit.
     pub messages_max: u64,
 }
 

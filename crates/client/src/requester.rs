@@ -36,6 +36,7 @@ pub(crate) struct Requester {
 struct Shared {
     /// The address of the inbox, or the refusal of the last attempt to open it. `None` while no node has answered.
     address: watch::Sender<Option<Result<String, Refusal>>>,
+    /// The reply channel of each pending request, by correlation ID.
     waiting: Mutex<BTreeMap<String, oneshot::Sender<Message>>>,
 }
 
@@ -104,14 +105,14 @@ impl Requester {
         let id = format!("{:016x}", self.client.options.entropy.next_u64());
         let (sender, reply) = oneshot::channel();
         self.shared.waiting().insert(id.clone(), sender);
-        let waiting = PendingRequest { shared: &self.shared, id };
+        let pending_request = PendingRequest { shared: &self.shared, id };
         // A request that is forwarded still has the headers of its first requester.
         message.headers.retain(|(name, _)| name != REPLY_TO && name != CORRELATION_ID);
         let message = message
             .header(REPLY_TO, address.into_bytes())
-            .header(CORRELATION_ID, waiting.id.clone().into_bytes());
+            .header(CORRELATION_ID, pending_request.id.clone().into_bytes());
         // The reply can arrive before the confirm.
-        let answered = async {
+        let exchange = async {
             let confirmed = self.publisher.publish(topic, message);
             tokio::pin!(confirmed, reply);
             let published = tokio::select! {
@@ -122,7 +123,7 @@ impl Requester {
             published?;
             reply.await.map_err(|_| RequestError::Publish(PublishError::Closed))
         };
-        timeout_at(deadline, answered).await.unwrap_or_else(|_| Err(timed_out(true)))
+        timeout_at(deadline, exchange).await.unwrap_or_else(|_| Err(timed_out(true)))
     }
 }
 
@@ -167,7 +168,7 @@ impl Client {
         };
         let request = v1::ReplyRequest { address, correlation_id, message: Some(reply.into()) };
         // Retries are harmless: the requester drops a duplicate reply.
-        self.call(request, async |channel, r| client_of(channel).reply(r).await).await.result.map(drop)
+        self.call(request, async |channel, r| requests_client(channel).reply(r).await).await.result.map(drop)
     }
 }
 
@@ -176,7 +177,7 @@ fn header_text(message: &Message, name: &str) -> Option<String> {
     String::from_utf8(value.to_vec()).ok()
 }
 
-fn client_of(channel: Channel) -> RequestsClient<Channel> {
+fn requests_client(channel: Channel) -> RequestsClient<Channel> {
     RequestsClient::new(channel)
         .max_decoding_message_size(CLIENT_BYTES_MAX)
         .max_encoding_message_size(CLIENT_BYTES_MAX)
@@ -188,10 +189,10 @@ async fn run_inbox(client: Client, shared: Arc<Shared>) {
     let token = client.random_identity();
     let (mut route, mut backoff) = (client.nodes.route(), client.backoff());
     loop {
-        let (mut next, mut refused) = (None, None);
+        let (mut leader_hint, mut refused) = (None, None);
         if let Some((address, channel)) = route.current() {
             tracing::debug!(node = address, "opening the inbox");
-            let mut requests = client_of(channel);
+            let mut requests = requests_client(channel);
             let open = requests.open_inbox(v1::OpenInboxRequest { token: token.clone() });
             match timeout(client.options.attempt_timeout, open).await {
                 Ok(Ok(events)) => {
@@ -202,7 +203,7 @@ async fn run_inbox(client: Client, shared: Arc<Shared>) {
                     }
                 }
                 Ok(Err(status)) => {
-                    next = leader_of(&status).map(str::to_owned);
+                    leader_hint = leader_of(&status).map(str::to_owned);
                     refused =
                         Some(refusal_of(&status)).filter(|refusal| refusal.reason.kind() == Kind::Refused);
                 }
@@ -210,7 +211,7 @@ async fn run_inbox(client: Client, shared: Arc<Shared>) {
             }
         }
         shared.address.send_replace(refused.map(Err));
-        route.fail_over(next.as_deref());
+        route.fail_over(leader_hint.as_deref());
         sleep(backoff.next_delay()).await;
     }
 }
@@ -221,9 +222,9 @@ fn handle_inbox_event(shared: &Shared, event: v1::OpenInboxResponse) {
             shared.address.send_replace(Some(Ok(opened.address)));
         }
         Some(InboxEvent::Reply(reply)) => {
-            if let Some(waiting) = shared.take_reply_sender(&reply.correlation_id) {
+            if let Some(sender) = shared.take_reply_sender(&reply.correlation_id) {
                 // The caller may have stopped waiting.
-                drop(waiting.send(reply.message.unwrap_or_default().into()));
+                drop(sender.send(reply.message.unwrap_or_default().into()));
             }
         }
         None => {}

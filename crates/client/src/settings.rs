@@ -19,7 +19,7 @@ pub enum ConfigureMode {
 }
 
 impl Client {
-    /// Changes the given settings of a topic and keeps all others. Returns how many messages that deletes.
+    /// Changes the given settings of a topic and keeps all others. Returns how many messages the change deletes.
     ///
     /// # Errors
     /// [`CallError`]: `WOULD_DELETE_MESSAGES`, `TOPIC_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
@@ -45,7 +45,7 @@ impl Client {
         check_then_change(&format!("topic {topic}"), mode, change).await
     }
 
-    /// Changes the given settings of a subscription and keeps all others. Returns how many messages that deletes.
+    /// Changes the given settings of a subscription and keeps all others. Returns how many messages the change deletes.
     ///
     /// Consumers stay attached. Leases and delays that have begun keep their deadlines.
     ///
@@ -100,6 +100,7 @@ where
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicSettings {
     config: v1::TopicConfig,
+    /// Names of the fields of `config` that were set.
     paths: Vec<String>,
 }
 
@@ -107,40 +108,40 @@ impl TopicSettings {
     /// Sets the maximum age of retained messages. `None` removes the limit; without any limit nothing is retained.
     pub fn retention_age(&mut self, age: Option<Duration>) -> &mut Self {
         self.config.retention_ms = age.map(millis);
-        self.changed("retention_ms")
+        self.mark_changed("retention_ms")
     }
 
     /// Sets the maximum size of retained messages. `None` removes the limit; without any limit nothing is retained.
     pub fn retention_bytes(&mut self, bytes: Option<u64>) -> &mut Self {
         self.config.retention_bytes = bytes;
-        self.changed("retention_bytes")
+        self.mark_changed("retention_bytes")
     }
 
     /// Sets the time to live of messages that are published from now on. `None`: they do not expire.
     pub fn ttl(&mut self, ttl: Option<Duration>) -> &mut Self {
         self.config.ttl_ms = ttl.map(millis);
-        self.changed("ttl_ms")
+        self.mark_changed("ttl_ms")
     }
 
     /// Sets the topic that receives messages that match no binding.
     pub fn alternate_topic(&mut self, topic: Option<&str>) -> &mut Self {
         self.config.alternate_topic = topic.unwrap_or_default().to_owned();
-        self.changed("alternate_topic")
+        self.mark_changed("alternate_topic")
     }
 
     /// Sets whether the newest message of each key is kept.
     pub fn compacted(&mut self, compacted: bool) -> &mut Self {
         self.config.compacted = compacted;
-        self.changed("compacted")
+        self.mark_changed("compacted")
     }
 
     /// Sets how long duplicates are detected by their message id. `None` switches the detection off.
     pub fn message_id_window(&mut self, window: Option<Duration>) -> &mut Self {
         self.config.message_id_window_ms = window.map(millis);
-        self.changed("message_id_window_ms")
+        self.mark_changed("message_id_window_ms")
     }
 
-    fn changed(&mut self, path: &str) -> &mut Self {
+    fn mark_changed(&mut self, path: &str) -> &mut Self {
         self.paths.push(path.to_owned());
         self
     }
@@ -157,6 +158,7 @@ impl From<TopicSettings> for v1::TopicConfig {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SubscriptionSettings {
     config: v1::SubscriptionConfig,
+    /// Names of the fields of `config` that were set.
     paths: Vec<String>,
 }
 
@@ -164,70 +166,70 @@ impl SubscriptionSettings {
     /// Sets the time after which an unsettled message is delivered again.
     pub fn lease_timeout(&mut self, timeout: Duration) -> &mut Self {
         self.config.lease_timeout_ms = millis(timeout);
-        self.changed("lease_timeout_ms")
+        self.mark_changed("lease_timeout_ms")
     }
 
     /// Sets the number of failed attempts after which a message becomes a dead letter. `None`: no limit.
     pub fn max_attempts(&mut self, attempts: Option<u32>) -> &mut Self {
         self.config.max_attempts = attempts;
-        self.changed("max_attempts")
+        self.mark_changed("max_attempts")
     }
 
     /// Sets the delay after a failed attempt. A fixed delay of 0 switches it off.
     pub fn backoff(&mut self, backoff: v1::Backoff) -> &mut Self {
         self.config.backoff = Some(backoff);
-        self.changed("backoff")
+        self.mark_changed("backoff")
     }
 
     /// Sets the topic that receives dead letters. `None`: they stay in the subscription.
     pub fn dead_letter_topic(&mut self, topic: Option<&str>) -> &mut Self {
         self.config.dead_letter_topic = topic.unwrap_or_default().to_owned();
-        self.changed("dead_letter_topic")
+        self.mark_changed("dead_letter_topic")
     }
 
     /// Sets whether expired messages become dead letters.
     pub fn dead_letter_expired(&mut self, enabled: bool) -> &mut Self {
         self.config.dead_letter_expired = enabled;
-        self.changed("dead_letter_expired")
+        self.mark_changed("dead_letter_expired")
     }
 
     /// Sets the time after which a dead letter is deleted.
     pub fn dead_letter_age(&mut self, age: Duration) -> &mut Self {
         self.config.dead_letters.get_or_insert_default().age_ms = Some(millis(age));
-        self.changed("dead_letters.age_ms")
+        self.mark_changed("dead_letters.age_ms")
     }
 
     /// Sets the maximum number of dead letters. With 0, failed messages are dropped.
     pub fn dead_letter_messages_max(&mut self, messages: u64) -> &mut Self {
         self.config.dead_letters.get_or_insert_default().messages_max = Some(messages);
-        self.changed("dead_letters.messages_max")
+        self.mark_changed("dead_letters.messages_max")
     }
 
     /// Sets the maximum size of all dead letters.
     pub fn dead_letter_bytes_max(&mut self, bytes: u64) -> &mut Self {
         self.config.dead_letters.get_or_insert_default().bytes_max = Some(bytes);
-        self.changed("dead_letters.bytes_max")
+        self.mark_changed("dead_letters.bytes_max")
     }
 
     /// Sets the maximum number of unsettled messages. `None`: no limit.
     pub fn backlog_messages_max(&mut self, messages: Option<u64>) -> &mut Self {
         self.config.backlog.get_or_insert_default().messages_max = messages;
-        self.changed("backlog.messages_max")
+        self.mark_changed("backlog.messages_max")
     }
 
     /// Sets the maximum size of all unsettled messages. `None`: no limit.
     pub fn backlog_bytes_max(&mut self, bytes: Option<u64>) -> &mut Self {
         self.config.backlog.get_or_insert_default().bytes_max = bytes;
-        self.changed("backlog.bytes_max")
+        self.mark_changed("backlog.bytes_max")
     }
 
     /// Sets what happens when the backlog reaches its limit.
     pub fn when_full(&mut self, when_full: v1::WhenFull) -> &mut Self {
         self.config.backlog.get_or_insert_default().when_full = when_full.into();
-        self.changed("backlog.when_full")
+        self.mark_changed("backlog.when_full")
     }
 
-    fn changed(&mut self, path: &str) -> &mut Self {
+    fn mark_changed(&mut self, path: &str) -> &mut Self {
         self.paths.push(path.to_owned());
         self
     }

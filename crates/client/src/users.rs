@@ -6,7 +6,7 @@ use crate::error::CallError;
 use quorate_wire::v1::access_client::AccessClient;
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
 
-fn client_of(channel: Channel) -> AccessClient<Channel> {
+fn access_client(channel: Channel) -> AccessClient<Channel> {
     AccessClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
 }
 
@@ -17,7 +17,7 @@ impl Client {
     /// [`CallError`]: `UNAUTHENTICATED`, or no answer.
     pub async fn who_am_i(&self) -> Result<v1::WhoAmIResponse, CallError> {
         let request = v1::WhoAmIRequest {};
-        self.call(request, async |channel, r| client_of(channel).who_am_i(r).await).await.result
+        self.call(request, async |channel, r| access_client(channel).who_am_i(r).await).await.result
     }
 
     /// Creates a user. A user without a password logs in with a token or a certificate. After a timeout the user may exist, and a
@@ -34,8 +34,8 @@ impl Client {
         let client = self.for_password(password)?;
         let (user, password) = (user.to_owned(), password.map(str::to_owned));
         let request = v1::CreateUserRequest { user, roles: roles.to_vec(), password };
-        let called = client.call(request, async |channel, r| client_of(channel).create_user(r).await);
-        called.await.result.map(drop)
+        let call = client.call(request, async |channel, r| access_client(channel).create_user(r).await);
+        call.await.result.map(drop)
     }
 
     /// Changes or removes a user's password.
@@ -66,7 +66,10 @@ impl Client {
     }
 
     async fn update_user(&self, request: v1::UpdateUserRequest) -> Result<(), CallError> {
-        self.call(request, async |channel, r| client_of(channel).update_user(r).await).await.result.map(drop)
+        self.call(request, async |channel, r| access_client(channel).update_user(r).await)
+            .await
+            .result
+            .map(drop)
     }
 
     /// Deletes a user.
@@ -75,7 +78,10 @@ impl Client {
     /// [`CallError`]: `USER_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
     pub async fn delete_user(&self, user: &str) -> Result<(), CallError> {
         let request = v1::DeleteUserRequest { user: user.to_owned() };
-        self.call(request, async |channel, r| client_of(channel).delete_user(r).await).await.result.map(drop)
+        self.call(request, async |channel, r| access_client(channel).delete_user(r).await)
+            .await
+            .result
+            .map(drop)
     }
 
     /// Lists all users, sorted by name.
@@ -84,8 +90,8 @@ impl Client {
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.
     pub async fn users(&self) -> Result<Vec<v1::User>, CallError> {
         let request = v1::ListUsersRequest {};
-        let called = self.call(request, async |channel, r| client_of(channel).list_users(r).await);
-        called.await.result.map(|response| response.users)
+        let call = self.call(request, async |channel, r| access_client(channel).list_users(r).await);
+        call.await.result.map(|response| response.users)
     }
 
     /// Creates a role, or replaces its grants.
@@ -94,7 +100,7 @@ impl Client {
     /// [`CallError`]: `INVALID_ARGUMENT`, `LIMIT_REACHED`, `PERMISSION_DENIED`, or no answer.
     pub async fn put_role(&self, name: &str, grants: Vec<v1::Grant>) -> Result<(), CallError> {
         let request = v1::PutRoleRequest { role: Some(v1::UserRole { name: name.to_owned(), grants }) };
-        self.call(request, async |channel, r| client_of(channel).put_role(r).await).await.result.map(drop)
+        self.call(request, async |channel, r| access_client(channel).put_role(r).await).await.result.map(drop)
     }
 
     /// Deletes a role that no user has.
@@ -103,7 +109,10 @@ impl Client {
     /// [`CallError`]: `ROLE_NOT_FOUND`, `ROLE_IN_USE`, `PERMISSION_DENIED`, or no answer.
     pub async fn delete_role(&self, name: &str) -> Result<(), CallError> {
         let request = v1::DeleteRoleRequest { role: name.to_owned() };
-        self.call(request, async |channel, r| client_of(channel).delete_role(r).await).await.result.map(drop)
+        self.call(request, async |channel, r| access_client(channel).delete_role(r).await)
+            .await
+            .result
+            .map(drop)
     }
 
     /// Lists all roles except the built-in role `admin`, sorted by name.
@@ -112,7 +121,7 @@ impl Client {
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.
     pub async fn roles(&self) -> Result<Vec<v1::UserRole>, CallError> {
         let request = v1::ListRolesRequest {};
-        let called = self.call(request, async |channel, r| client_of(channel).list_roles(r).await);
-        called.await.result.map(|response| response.roles)
+        let call = self.call(request, async |channel, r| access_client(channel).list_roles(r).await);
+        call.await.result.map(|response| response.roles)
     }
 }

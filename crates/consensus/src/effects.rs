@@ -22,7 +22,7 @@ pub enum GroupEvent {
         group: GroupId,
         /// The entry.
         at: LogId,
-        /// The effects, in order. Excludes dropped blocks, which this crate handles itself.
+        /// The effects, in order. Excludes [`Effect::DropBlock`], which this crate handles itself.
         effects: Vec<Effect>,
     },
     /// All entries that were in the log at startup are applied, so effects are reported from now on. Sent once.

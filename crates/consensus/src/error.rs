@@ -99,13 +99,17 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    pub(crate) fn not_leader(group: GroupId, to: ForwardToLeader<TypeConfig>) -> Self {
-        Self::NotLeader { group, leader: to.leader_id, address: to.leader_node.map(|peer| peer.address) }
+    pub(crate) fn not_leader(group: GroupId, redirect: ForwardToLeader<TypeConfig>) -> Self {
+        Self::NotLeader {
+            group,
+            leader: redirect.leader_id,
+            address: redirect.leader_node.map(|peer| peer.address),
+        }
     }
 
     pub(crate) fn from_write_error(group: GroupId, error: ClientWriteError<TypeConfig>) -> Self {
         match error {
-            ClientWriteError::ForwardToLeader(to) => Self::not_leader(group, to),
+            ClientWriteError::ForwardToLeader(redirect) => Self::not_leader(group, redirect),
             // The last two errors cannot occur for a normal write.
             ClientWriteError::LogEntryDiscarded(_)
             | ClientWriteError::ChangeMembershipError(_)
@@ -118,7 +122,9 @@ impl ProposeError {
         error: RaftError<TypeConfig, LinearizableReadError<TypeConfig>>,
     ) -> Self {
         match error {
-            RaftError::APIError(LinearizableReadError::ForwardToLeader(to)) => Self::not_leader(group, to),
+            RaftError::APIError(LinearizableReadError::ForwardToLeader(redirect)) => {
+                Self::not_leader(group, redirect)
+            }
             RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Self::NoQuorum { group },
             RaftError::Fatal(_) => Self::Stopped { group },
         }
@@ -204,15 +210,19 @@ impl MembershipError {
             RaftError::Fatal(_) => return Self::Stopped { group },
         };
         match error {
-            ClientWriteError::ForwardToLeader(to) => Self::NotLeader { group, leader: to.leader_id },
+            ClientWriteError::ForwardToLeader(redirect) => {
+                Self::NotLeader { group, leader: redirect.leader_id }
+            }
             ClientWriteError::LogEntryDiscarded(_) => Self::Unknown { group },
             ClientWriteError::PreconditionFailed(_) => Self::RetryLater { group },
             ClientWriteError::ChangeMembershipError(error) => match error {
-                ChangeMembershipError::InProgress(at) => {
-                    Self::InProgress { group, at: at.membership_log_id.as_ref().map(log_id) }
+                ChangeMembershipError::InProgress(change) => {
+                    Self::InProgress { group, at: change.membership_log_id.as_ref().map(log_id) }
                 }
                 ChangeMembershipError::EmptyMembership(_) => Self::NoVoter { group },
-                ChangeMembershipError::LearnerNotFound(who) => Self::NotLearner { group, voter: who.node_id },
+                ChangeMembershipError::LearnerNotFound(missing) => {
+                    Self::NotLearner { group, voter: missing.node_id }
+                }
                 ChangeMembershipError::UnsupportedMembershipTransition(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_)
                 | ChangeMembershipError::NodeMetadataChanged(_) => Self::RetryLater { group },

@@ -1,5 +1,8 @@
 //! [`Group`], the handle through which the rest of the node uses its replica of one Raft group: it proposes entries,
 //! reads the state machine, transfers leadership and changes the members.
+//!
+//! A *batch* is the content of one log entry: a timestamp, operations and message payloads. The payloads are the
+//! entry's *block*, which stays on disk while the state machine needs it, even after Raft has purged the entry.
 
 use crate::codec;
 use crate::error::{MembershipError, ProposeError, WaitError};
@@ -68,7 +71,7 @@ pub struct Proposal {
 /// A future for the result of a proposal: the entry's log id and one reply per operation.
 pub struct ProposalOutcome {
     group: GroupId,
-    written: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>,
+    write_result: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>,
 }
 
 impl fmt::Debug for ProposalOutcome {
@@ -82,7 +85,7 @@ impl Future for ProposalOutcome {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let group = self.group;
-        Pin::new(&mut self.written).poll(cx).map(|written| match written {
+        Pin::new(&mut self.write_result).poll(cx).map(|write_result| match write_result {
             Ok(Ok(response)) => Ok((log_id(&response.log_id), response.data.0)),
             Ok(Err(error)) => Err(ProposeError::from_write_error(group, error)),
             Err(_) => Err(ProposeError::Stopped { group }),
@@ -119,7 +122,7 @@ impl Group {
     /// Records that `leader` sent an append request in `term`.
     pub(crate) fn record_leader_contact(&self, term: u64, leader: Voter) {
         self.inner.last_sender.send_if_modified(|last_sender| {
-            let is_newer = last_sender.is_none_or(|(known, _)| known < term);
+            let is_newer = last_sender.is_none_or(|(last_term, _)| last_term < term);
             if is_newer {
                 *last_sender = Some((term, leader));
             }
@@ -145,19 +148,19 @@ impl Group {
     }
 
     /// Proposes an entry. Consecutive proposals keep their order in the log. `entry` is a batch encoded by
-    /// [`quorate_machine::entry::encode`], and `block` says whether it contains message payloads.
+    /// [`quorate_machine::entry::encode`], and `has_block` says whether it contains message payloads.
     ///
     /// If this future is dropped before it completes, the entry is not proposed. Dropping the returned [`Proposal`]
     /// does not cancel the entry.
     ///
     /// # Errors
     /// [`ProposeError::Stopped`]. If this replica is not the leader, [`Proposal::outcome`] reports that.
-    pub async fn propose(&self, entry: Bytes, block: bool) -> Result<Proposal, ProposeError> {
+    pub async fn propose(&self, entry: Bytes, has_block: bool) -> Result<Proposal, ProposeError> {
         let group = self.id();
-        let (data, flushed) = EntryData::with_flush_signal(entry, block);
-        let (responder, written) = OneshotResponder::new_pair();
+        let (data, flushed) = EntryData::with_flush_signal(entry, has_block);
+        let (responder, write_result) = OneshotResponder::new_pair();
         match self.inner.raft.client_write_ff(data, Some(responder)).await {
-            Ok(()) => Ok(Proposal { flushed, outcome: ProposalOutcome { group, written } }),
+            Ok(()) => Ok(Proposal { flushed, outcome: ProposalOutcome { group, write_result } }),
             Err(_) => Err(ProposeError::Stopped { group }),
         }
     }
@@ -175,13 +178,13 @@ impl Group {
     /// [`ProposeError`] if this replica is not the leader, or cannot confirm that it is.
     pub async fn read_index(&self) -> Result<u64, ProposeError> {
         let group = self.id();
-        let (at, _) = self
+        let (read_id, _) = self
             .inner
             .raft
             .get_read_log_id(ReadPolicy::ReadIndex)
             .await
             .map_err(|error| ProposeError::from_read_error(group, error))?;
-        Ok(at.index())
+        Ok(read_id.index())
     }
 
     /// Waits until this replica has applied entry `index`.
@@ -235,7 +238,7 @@ impl Group {
     /// When storage fails: the node must stop.
     pub async fn entry(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
         let bytes = self.inner.replica.storage().entry(index).await?;
-        Ok(bytes.and_then(codec::batch_of))
+        Ok(bytes.and_then(codec::extract_batch))
     }
 
     /// Watches the index of the last applied entry, which is 0 before the first.
@@ -281,8 +284,8 @@ impl Group {
     /// Returns the current status of this replica.
     #[must_use]
     pub fn status(&self) -> GroupStatus {
-        let watched = self.inner.raft.metrics();
-        let metrics = watched.borrow_watched().clone();
+        let metrics_watch = self.inner.raft.metrics();
+        let metrics = metrics_watch.borrow_watched().clone();
         let (applied, state_hash, machine_version) =
             self.read(|machine| (machine.applied(), machine.hash(), machine.version()));
         let matched = metrics.replication.unwrap_or_default();
@@ -291,7 +294,7 @@ impl Group {
             role: metrics.state.into(),
             leadership: self.inner.leadership.borrow().clone(),
             members: members_of(metrics.membership_config.membership()),
-            last: metrics.last_log_index,
+            last_index: metrics.last_log_index,
             committed: metrics.cluster_committed.max(metrics.local_committed).as_ref().map(log_id),
             applied,
             snapshot: metrics.snapshot.as_ref().map(log_id),
@@ -322,7 +325,7 @@ impl Group {
     /// group could never elect a leader again.
     async fn step_down_if_transfer_times_out(&self, term: u64) {
         let mut leadership = self.leadership();
-        let transferred = leadership.wait_for(|now| !now.me || now.term != term);
+        let transferred = leadership.wait_for(|current| !current.is_leader || current.term != term);
         if timeout(self.inner.leader_transfer_timeout, transferred).await.is_ok() {
             return;
         }
@@ -345,10 +348,10 @@ impl Group {
     /// # Errors
     /// [`MembershipError`].
     pub async fn add_learner(&self, voter: Voter, address: String) -> Result<(), MembershipError> {
-        let known = self.members().addresses.get(&voter).cloned();
+        let known_address = self.members().addresses.get(&voter).cloned();
         let node = BTreeMap::from([(voter, Peer { address: address.clone() })]);
-        let change = match known {
-            Some(known) if known == address => return Ok(()),
+        let change = match known_address {
+            Some(known_address) if known_address == address => return Ok(()),
             Some(_) => ChangeMembers::SetNodes(node),
             None => ChangeMembers::AddNodes(node),
         };
@@ -402,7 +405,7 @@ pub(crate) fn members_of(membership: &Membership) -> Members {
     Members {
         voters: membership.voter_ids().collect(),
         learners: membership.learner_ids().collect(),
-        changing: membership.get_joint_config().len() > 1,
+        is_changing: membership.get_joint_config().len() > 1,
         addresses: membership.nodes().map(|(voter, peer)| (*voter, peer.address.clone())).collect(),
     }
 }

@@ -19,13 +19,13 @@ use std::sync::Arc;
 pub(crate) struct LogStore {
     storage: GroupStorage,
     replica: Arc<Replica>,
-    read_bytes: usize,
+    read_bytes_max: usize,
 }
 
 impl LogStore {
-    /// Creates the log store of `replica`. Replication and apply read up to `read_bytes` at a time.
-    pub(crate) fn new(replica: Arc<Replica>, read_bytes: usize) -> Self {
-        Self { storage: replica.storage().clone(), replica, read_bytes }
+    /// Creates the log store of `replica`. Replication and apply read up to `read_bytes_max` at a time.
+    pub(crate) fn new(replica: Arc<Replica>, read_bytes_max: usize) -> Self {
+        Self { storage: replica.storage().clone(), replica, read_bytes_max }
     }
 
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -36,9 +36,10 @@ impl LogStore {
         records.into_iter().map(|record| codec::decode_entry(record).map_err(io::Error::other)).collect()
     }
 
-    /// Reads one page of entries starting at `from`, and returns the start of the next page. `None` at the end.
+    /// Reads one page of entries starting at `from`. Returns the page and the start of the next one, or `None` at the
+    /// end.
     async fn read_page(self, from: u64, to: u64) -> io::Result<Option<(Vec<Entry>, (Self, u64))>> {
-        let page = self.read(from, to, self.read_bytes).await?;
+        let page = self.read(from, to, self.read_bytes_max).await?;
         Ok(page.last().map(RaftEntry::index).map(|last| (page, (self, last + 1))))
     }
 }
@@ -95,7 +96,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn limited_get_log_entries(&mut self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         // Limit the bytes: entry sizes differ by a factor of 10^5, so a limit on the count alone would allow frames of
         // gigabytes.
-        self.read(from, to, self.read_bytes).await
+        self.read(from, to, self.read_bytes_max).await
     }
 }
 
@@ -136,8 +137,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if let EntryPayload::Normal(data) = &mut entry.payload {
                 signals.extend(data.take_flush_signal());
             }
-            let (bytes, block) = codec::encode_payload(&entry.payload);
-            Record { id: log_id(&entry.log_id), block, bytes }
+            let (bytes, has_block) = codec::encode_payload(&entry.payload);
+            Record { id: log_id(&entry.log_id), has_block, bytes }
         };
         let records: Vec<Record> = entries.into_iter().map(encode).collect();
         for record in &records {
@@ -148,7 +149,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 digest: simulation::digest(&record.bytes),
             });
         }
-        let done = move |result: io::Result<()>| {
+        let on_flushed = move |result: io::Result<()>| {
             if result.is_ok() {
                 // The proposer may have dropped its receiver.
                 for signal in signals {
@@ -158,7 +159,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(result);
         };
         let last = records.last().map(|record| record.id.index);
-        self.storage.append(records, Box::new(done)).map_err(io::Error::other)?;
+        self.storage.append(records, Box::new(on_flushed)).map_err(io::Error::other)?;
         last.into_iter().for_each(|last| self.replica.record_appended(last));
         Ok(())
     }

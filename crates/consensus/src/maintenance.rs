@@ -1,5 +1,5 @@
-//! The maintenance task of one replica: it triggers checkpoints and snapshots, and purges the log that a snapshot
-//! covers.
+//! The maintenance task of one replica: it triggers checkpoints (writes of the changed rows) and snapshots (files with
+//! all rows), and purges the log that a snapshot covers.
 
 use crate::options::ConsensusOptions;
 use crate::replica::Replica;
@@ -22,7 +22,7 @@ pub(crate) async fn maintain(
     purge(&replica, &raft, &options).await;
     loop {
         let deadline = replica.checkpoint_deadline(&options);
-        let due = async {
+        let checkpoint_timer = async {
             match deadline {
                 Some(at) => sleep_until(at).await,
                 None => std::future::pending().await,
@@ -37,13 +37,13 @@ pub(crate) async fn maintain(
             },
             () = replica.wait_for_log_release() => purge(&replica, &raft, &options).await,
             () = replica.wait_for_maintenance() => {}
-            () = due => {}
+            () = checkpoint_timer => {}
         }
-        if replica.checkpoint_due(&options) && replica.checkpoint().await.is_err() {
+        if replica.is_checkpoint_due(&options) && replica.checkpoint().await.is_err() {
             // The storage has already reported its failure to the registry. After a panic, the replica stops by itself.
             return;
         }
-        if replica.snapshot_due(&options) && raft.trigger().snapshot().await.is_err() {
+        if replica.is_snapshot_due(&options) && raft.trigger().snapshot().await.is_err() {
             return;
         }
     }
@@ -72,8 +72,8 @@ pub(crate) fn purge_point(replica: &Replica, options: &ConsensusOptions, snapsho
         replica.storage().log_bytes_since(index) <= options.tail_bytes
     });
     let upto = by_entries.max(by_bytes);
-    let is_kept = |at: &u64| replica.storage().log_bytes_since(*at) <= options.transfer_log_bytes;
-    replica.log_retention_points().into_iter().filter(is_kept).fold(upto, u64::min)
+    let is_within_limit = |at: &u64| replica.storage().log_bytes_since(*at) <= options.transfer_log_bytes;
+    replica.log_retention_points().into_iter().filter(is_within_limit).fold(upto, u64::min)
 }
 
 /// Returns the smallest index in `from..=to` that satisfies the monotonic predicate `within`, or `to` if none does.

@@ -1,4 +1,7 @@
 //! The settings of a node's Raft groups: timeouts, and thresholds for checkpoints and snapshots.
+//!
+//! A *checkpoint* writes the state machine's changed rows to the row store. A *snapshot* is a file with all rows, and
+//! allows the log to be purged. A *block* holds the message payloads of one log entry.
 
 use crate::error::StartError;
 use crate::replica::ReplicaOptions;
@@ -25,13 +28,13 @@ pub struct ConsensusOptions {
     /// needs about 4 KiB of memory per record while writing. Under steady load a checkpoint is due earlier, at 512
     /// rows.
     pub checkpoint_rows: usize,
-    /// Bytes of applied log that trigger a snapshot. Default 64 MiB, one segment.
+    /// Bytes of applied log that trigger a snapshot. Default 64 MiB, the size of one log segment file.
     pub snapshot_bytes: u64,
     /// Applied entries that trigger a snapshot. Default 100,000.
     pub snapshot_entries: u64,
-    /// Maximum bytes of log retained before a snapshot, for followers that are behind. Default 64 MiB.
+    /// Maximum bytes of log retained although a snapshot covers them, for followers that are behind. Default 64 MiB.
     pub tail_bytes: u64,
-    /// Maximum entries retained before a snapshot, for followers that are behind. Default 50,000.
+    /// Maximum entries retained although a snapshot covers them, for followers that are behind. Default 50,000.
     pub tail_entries: u64,
     /// Maximum bytes in one append request, which always has at least one entry. Default 4 MiB, the largest batch.
     pub append_bytes: usize,

@@ -4,6 +4,9 @@
 //! only voter of the groups on its disk, by appending an entry that no majority has agreed to. This is safe only if no
 //! former voter can take part again. The caller ensures that by giving the cluster a new id, because nodes refuse
 //! frames from another cluster.
+//!
+//! Recovery works on a *salvaged* storage ([`Storage::salvage`]): one that was opened despite damage, with the records
+//! that could still be read.
 
 use crate::codec;
 use crate::error::StartError;
@@ -67,8 +70,8 @@ impl GroupRecovery {
                     .and_then(|remains| entry::with_lost_block(&remains))
             };
             let Some(bytes) = bytes else {
-                let Some(before) = damaged.id.index.checked_sub(1) else { return Ok(None) };
-                last_index = before;
+                let Some(previous_index) = damaged.id.index.checked_sub(1) else { return Ok(None) };
+                last_index = previous_index;
                 break;
             };
             lost_blocks.insert(damaged.id.index);
@@ -91,12 +94,12 @@ impl GroupRecovery {
             let record = self.group.readable_entry(index).await.map_err(unreadable)?;
             let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == index);
             let replaced = replaced.map(|(damaged, bytes)| (damaged.id, bytes.clone()));
-            let Some((at, bytes)) = record.map(|record| (record.id, record.bytes)).or(replaced) else {
+            let Some((log_id, bytes)) = record.map(|record| (record.id, record.bytes)).or(replaced) else {
                 break;
             };
-            match codec::batch_of(bytes).and_then(|bytes| entry::decode(bytes).ok()) {
-                Some(batch) => drop(machine.apply(at, &batch)),
-                None => machine.skip(at),
+            match codec::extract_batch(bytes).and_then(|bytes| entry::decode(bytes).ok()) {
+                Some(batch) => drop(machine.apply(log_id, &batch)),
+                None => machine.skip(log_id),
             }
         }
         Ok(machine)
@@ -124,7 +127,7 @@ impl GroupRecovery {
 async fn last_consistent_index(group: &GroupStorage, last_index: u64) -> Result<u64, StorageError> {
     for end_of_term in group.last_of_terms(group.first(), last_index) {
         let next = group.readable_entry(end_of_term.index + 1).await?;
-        if next.is_some_and(|record| codec::batch_of(record.bytes).is_some()) {
+        if next.is_some_and(|record| codec::extract_batch(record.bytes).is_some()) {
             return Ok(end_of_term.index);
         }
     }
@@ -137,18 +140,18 @@ async fn last_consistent_index(group: &GroupStorage, last_index: u64) -> Result<
 /// commits all entries that the disk has.
 async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageError> {
     let last = group.last();
-    let voted = group.vote().and_then(|vote| codec::decode_vote(vote.into()).ok());
-    let last_term = voted.map_or(0, |vote| vote.leader_id.term).max(last.map_or(0, |last| last.term));
+    let last_vote = group.vote().and_then(|vote| codec::decode_vote(vote.into()).ok());
+    let last_term = last_vote.map_or(0, |vote| vote.leader_id.term).max(last.map_or(0, |last| last.term));
     let id = LogId { term: last_term + 1, index: last.map_or(0, |last| last.index + 1) };
     // Save the vote first: a replica must not have entries of a term later than that of its vote.
     let leader_id = LeaderId { term: id.term, voted_for: me };
     group.save_vote(codec::encode_vote(&Vote { leader_id, committed: false })).await?;
     // Without an address, since no other member has to reach it. The leader adds the address before it adds members.
     let membership = Membership::new_with_defaults(vec![BTreeSet::from([me])], [me]);
-    let (bytes, block) = codec::encode_payload(&Payload::Membership(membership));
+    let (bytes, has_block) = codec::encode_payload(&Payload::Membership(membership));
     let (done, durable) = oneshot::channel();
     let notify = move |written| drop(done.send(written));
-    group.append(vec![Record { id, block, bytes }], Box::new(notify))?;
+    group.append(vec![Record { id, has_block, bytes }], Box::new(notify))?;
     // If the append failed, the storage has stopped, and `sync` returns the cause.
     match durable.await {
         Ok(Ok(())) => Ok(()),
@@ -171,7 +174,7 @@ mod tests {
         let log = [(1, &blank), (1, &batch), (2, &blank), (2, &batch), (3, &batch), (3, &batch)];
         let record = |(index, (term, bytes)): (u64, (u64, &Bytes))| Record {
             id: LogId { term, index },
-            block: false,
+            has_block: false,
             bytes: bytes.clone(),
         };
         storage.group(GroupId::SYSTEM).append((0..).zip(log).map(record).collect(), Box::new(drop)).unwrap();

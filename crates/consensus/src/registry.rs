@@ -72,7 +72,7 @@ impl RegistryState {
         self.running().get(&id).cloned()
     }
 
-    /// Returns a guard that prevents all groups from starting, or `None` if this one runs or the node is stopping.
+    /// Returns a guard that prevents all groups from starting, or `None` if group `id` runs or the node is stopping.
     pub(crate) async fn prevent_start(&self, id: GroupId) -> Option<tokio::sync::MutexGuard<'_, bool>> {
         let start_lock = self.start_lock.lock().await;
         (!*start_lock && self.get(id).is_none()).then_some(start_lock)
@@ -252,9 +252,10 @@ async fn initialize(
     initial_voters: Vec<(Voter, String)>,
 ) -> Result<(), StartError> {
     let storage = replica.storage();
-    let empty = storage.last().is_none() && storage.purged().is_none() && replica.applied_state().0.is_none();
+    let is_empty =
+        storage.last().is_none() && storage.purged().is_none() && replica.applied_state().0.is_none();
     // If a replica was removed from this node earlier, the group already exists on other nodes.
-    let is_new = empty && storage.catch_up_target().is_none();
+    let is_new = is_empty && storage.catch_up_target().is_none();
     if !is_new || !initial_voters.iter().any(|(voter, _)| *voter == me) {
         return Ok(());
     }
@@ -278,15 +279,15 @@ async fn watch_leader(
 ) {
     let mut metrics = raft.server_metrics();
     loop {
-        let now = leadership(&metrics.borrow_watched(), *last_sender.borrow_and_update());
-        if now.me {
-            let (voter, term) = (groups.peers.me(), now.term);
+        let current = leadership(&metrics.borrow_watched(), *last_sender.borrow_and_update());
+        if current.is_leader {
+            let (voter, term) = (groups.peers.me(), current.term);
             simulation::record(|| Fact::Leading { voter, group: id, term });
         }
-        leadership_sender.send_if_modified(|known| {
-            let changed = *known != now;
+        leadership_sender.send_if_modified(|published| {
+            let changed = *published != current;
             if changed {
-                *known = now;
+                *published = current;
             }
             changed
         });
@@ -296,9 +297,9 @@ async fn watch_leader(
             Ok(()) = last_sender.changed() => {}
         }
     }
-    leadership_sender.send_modify(|known| known.me = false);
-    let ended = raft.metrics().borrow_watched().running_state.clone();
-    if let Some(failure) = ended.err().and_then(|fatal| Failure::from_fatal(id, &fatal)) {
+    leadership_sender.send_modify(|published| published.is_leader = false);
+    let running_state = raft.metrics().borrow_watched().running_state.clone();
+    if let Some(failure) = running_state.err().and_then(|fatal| Failure::from_fatal(id, &fatal)) {
         groups.fail(failure);
     }
 }
@@ -307,12 +308,12 @@ async fn watch_leader(
 /// which takes long on a slow disk. So a request from the leader of a later term (`last_sender`) counts at once.
 fn leadership(metrics: &RaftServerMetrics<TypeConfig>, last_sender: Option<(u64, Voter)>) -> Leadership {
     let own_term = metrics.vote.leader_id.term;
-    let (term, leader, me) = match last_sender {
+    let (term, leader, is_leader) = match last_sender {
         Some((term, successor)) if metrics.state.is_leader() && term > own_term => {
             (term, Some(successor), false)
         }
         _ => (own_term, metrics.current_leader, metrics.state.is_leader()),
     };
     let peer = leader.and_then(|leader| metrics.membership_config.get_node(&leader).cloned());
-    Leadership { term, leader, leader_address: peer.map(|peer| peer.address), me }
+    Leadership { term, leader, leader_address: peer.map(|peer| peer.address), is_leader }
 }

@@ -1,15 +1,16 @@
 //! Repair of the log from other replicas.
 //!
-//! The storage reports each entry whose bytes on this disk are damaged. Any replica that has the entry can supply them,
+//! The storage reports each entry whose bytes on this disk are damaged. Any replica that has the entry can supply it,
 //! not only the leader. A node answers from its storage, even if it is not running the group. So replicas that are
 //! damaged in different places can repair each other before any of them starts.
 //!
-//! A group starts only when all entries after its checkpoint are intact. Those entries may be uncommitted, and a leader
-//! that cannot read them could neither commit nor replace them. Entries before the checkpoint are committed, so the
-//! group runs during their repair, and only reads of a damaged entry wait.
+//! A group starts only when all entries after its checkpoint (the last state written to the row store) are intact.
+//! Those entries may be uncommitted, and a leader that cannot read them could neither commit nor replace them. Entries
+//! before the checkpoint are committed, so the group runs during their repair, and only reads of a damaged entry wait.
 //!
-//! If no replica has the entry, the node tries these in turn: it purges an entry that it has applied, installs a snapshot, corrects a
-//! flipped bit, or cuts off an entry that was never committed. If none of them applies, the node stops.
+//! If no replica has the entry, the node tries these in turn: it purges an entry that it has applied, installs a
+//! snapshot, truncates an entry that was never committed, or corrects a flipped bit. If none of them applies, the node
+//! stops.
 
 use crate::codec;
 use crate::error::Failure;
@@ -27,8 +28,8 @@ use tokio::time::{Instant, sleep};
 
 /// Time between two attempts to find an entry that no replica had, or whose replicas did not answer.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// How long an entry must be irreparable before the node stops. Within this time a new leader replaces an uncommitted entry, and a
-/// checkpoint releases a block that is no longer needed.
+/// How long an entry must be irreparable before the node stops. Within this time a new leader replaces an uncommitted
+/// entry, and a checkpoint releases message payloads that are no longer needed.
 const STOP_AFTER: Duration = Duration::from_secs(10);
 
 /// The result of one attempt to repair an entry.
@@ -48,18 +49,18 @@ pub(crate) async fn run(groups: Weak<RegistryState>) {
     let mut irreparable_since = BTreeMap::new();
     loop {
         damage.mark_unchanged();
-        let Some(all) = groups.upgrade() else { return };
-        let earlier = std::mem::take(&mut irreparable_since);
+        let Some(registry) = groups.upgrade() else { return };
+        let previous_round = std::mem::take(&mut irreparable_since);
         let mut remaining = 0;
-        for entry in all.storage().log().damaged() {
+        for entry in registry.storage().log().damaged() {
             let (group, index) = (entry.group, entry.id.index);
-            match repair(&all, &entry).await {
+            match repair(&registry, &entry).await {
                 Ok(RepairOutcome::Repaired) => continue,
                 Ok(RepairOutcome::Pending) => {}
                 Ok(RepairOutcome::Irreparable) => {
-                    let since = earlier.get(&(group, index)).copied().unwrap_or_else(Instant::now);
+                    let since = previous_round.get(&(group, index)).copied().unwrap_or_else(Instant::now);
                     if since.elapsed() >= STOP_AFTER {
-                        return all.fail(Failure::Irreparable { group, index });
+                        return registry.fail(Failure::Irreparable { group, index });
                     }
                     irreparable_since.insert((group, index), since);
                 }
@@ -67,7 +68,7 @@ pub(crate) async fn run(groups: Weak<RegistryState>) {
             }
             remaining += 1;
         }
-        drop(all);
+        drop(registry);
         if remaining > 0 {
             sleep(RETRY_AFTER).await;
         } else if damage.changed().await.is_err() {
@@ -112,10 +113,11 @@ fn is_after(index: u64, applied: Option<LogId>) -> bool {
 async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<RepairOutcome, StorageError> {
     let (group, index) = (entry.group, entry.id.index);
     let mut members = members(groups, group).await?;
-    let is_known = !members.addresses.is_empty();
+    let knows_members = !members.addresses.is_empty();
     members.addresses.remove(&groups.peers().me());
-    // The answers of the other voters; `None` for a voter that did not answer.
-    let (mut answers, mut purged) = (Vec::new(), Vec::new());
+    // `answers` has the answers of the other voters, with `None` for a voter that did not answer. `purged_by` has the
+    // members that have purged the entry.
+    let (mut answers, mut purged_by) = (Vec::new(), Vec::new());
     for (member, address) in &members.addresses {
         let answer = request_entry(groups.peers(), *member, address, entry).await;
         match &answer {
@@ -123,7 +125,7 @@ async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<Rep
                 tracing::info!(%group, index, from = %member, "a damaged entry was repaired");
                 return Ok(RepairOutcome::Repaired);
             }
-            Ok(FoundEntry::Purged) => purged.push((member, address)),
+            Ok(FoundEntry::Purged) => purged_by.push((member, address)),
             Ok(_) => {}
             Err(error) => tracing::debug!(%member, %error, "a member did not answer a request for an entry"),
         }
@@ -131,24 +133,25 @@ async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<Rep
             answers.push(answer.ok());
         }
     }
-    let successor = purged.iter().map(|(member, _)| **member).find(|member| members.voters.contains(member));
+    let successor =
+        purged_by.iter().map(|(member, _)| **member).find(|member| members.voters.contains(member));
     purge_if_applied(groups, entry, successor).await?;
     let storage = groups.storage().group(group);
-    let blocks_start =
+    let prevents_start =
         is_blocked_by_damage(groups, group).await && is_after(index, storage.checkpoint_metadata().await.0);
-    for (member, address) in purged.iter().filter(|_| blocks_start) {
+    for (member, address) in purged_by.iter().filter(|_| prevents_start) {
         match request_snapshot(groups.peers(), **member, address, group).await {
             Ok(()) => return Ok(RepairOutcome::Repaired),
             Err(error) => tracing::debug!(%member, %error, "a member did not send a snapshot"),
         }
     }
     // A member that has purged the entry is ahead of this replica, which will not need the entry either.
-    if !is_known || !purged.is_empty() || answers.contains(&None) {
+    if !knows_members || !purged_by.is_empty() || answers.contains(&None) {
         return Ok(RepairOutcome::Pending);
     }
-    // This replica may be one of the majority that confirmed the entry, unless no other voter has ever had it.
+    // The entry may have been committed with this replica in the majority, unless no other voter has ever had it.
     let never_committed = !answers.is_empty() && answers.iter().flatten().all(|a| *a == FoundEntry::Absent);
-    if blocks_start && never_committed {
+    if prevents_start && never_committed {
         tracing::warn!(%group, index, "truncating a damaged entry that was never committed");
         storage.truncate_after(index.checked_sub(1)).await?;
         return Ok(RepairOutcome::Repaired);
@@ -185,7 +188,7 @@ async fn purge_if_applied(
         drop(raft.trigger().purge_log(index).await);
         sleep(RETRY_AFTER).await;
         // A leader does not purge an entry that it is reading for a follower, and that read waits for the repair.
-        let is_stuck = storage.first() <= index && group.leadership().borrow().me;
+        let is_stuck = storage.first() <= index && group.leadership().borrow().is_leader;
         if let Some(successor) = successor.filter(|_| is_stuck) {
             drop(group.transfer_leader(successor).await);
         }

@@ -84,8 +84,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         // log be purged.
         let (meta, rows) = self.replica.read_state().await?;
         // openraft uses the rows only during startup, and there may be many.
-        let kept = if self.replica.is_running() { Vec::new() } else { rows.clone() };
-        let snapshot = Arc::new(Image::stored(kept));
+        let startup_rows = if self.replica.is_running() { Vec::new() } else { rows.clone() };
+        let snapshot = Arc::new(Image::stored(startup_rows));
         if let Some(last) = meta.last_log_id.as_ref().map(log_id) {
             let encoded = codec::encode_snapshot_meta(&meta);
             self.replica.storage().write_snapshot(encoded, last, rows).await.map_err(io::Error::other)?;

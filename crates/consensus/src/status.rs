@@ -14,14 +14,14 @@ pub struct Leadership {
     /// The leader's peer address.
     pub leader_address: Option<String>,
     /// Whether this replica is the leader.
-    pub me: bool,
+    pub is_leader: bool,
 }
 
 impl Leadership {
     /// Returns whether this replica is the leader in `term`.
     #[must_use]
     pub fn is_leader_in(&self, term: u64) -> bool {
-        self.me && self.term == term
+        self.is_leader && self.term == term
     }
 }
 
@@ -33,7 +33,7 @@ pub struct Members {
     /// The members that receive the log but do not vote.
     pub learners: BTreeSet<Voter>,
     /// Whether the group is in joint consensus, which needs a majority of both the old and the new voters (Raft §6).
-    pub changing: bool,
+    pub is_changing: bool,
     /// The peer addresses of all members.
     pub addresses: BTreeMap<Voter, String>,
 }
@@ -85,7 +85,7 @@ pub struct GroupStatus {
     /// The group's members.
     pub members: Members,
     /// Index of the last entry in the log.
-    pub last: Option<u64>,
+    pub last_index: Option<u64>,
     /// The newest entry known to be committed.
     pub committed: Option<LogId>,
     /// The newest entry that was applied.

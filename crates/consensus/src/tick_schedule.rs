@@ -18,11 +18,11 @@ impl TickSchedule {
         Self { epoch: Instant::now() }
     }
 
-    /// Returns the next multiple of `every` after the epoch, or now if `every` is zero. Skips a tick that is less than
-    /// a quarter of a period away, so that a task that woke slightly early does not run twice.
+    /// Returns the next tick, a multiple of the given period after the epoch, or now if the period is zero. Skips a
+    /// tick that is less than a quarter of a period away, so that a task that woke slightly early does not run twice.
     #[must_use]
-    pub fn next(self, every: Duration) -> Instant {
-        self.after(Instant::now(), every)
+    pub fn next(self, period: Duration) -> Instant {
+        self.after(Instant::now(), period)
     }
 
     fn after(self, now: Instant, every: Duration) -> Instant {

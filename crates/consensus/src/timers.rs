@@ -6,8 +6,8 @@
 //!
 //! - At once and ignoring the lease, if the leader's stream has closed and its port refuses connections. The leader's
 //!   process has then exited.
-//! - After a pre-vote (Raft thesis §9.6), if the leader's lease has expired, or there was no leader for an election
-//!   timeout.
+//! - After a pre-vote (Raft dissertation §9.6), if the leader's lease has expired, or there was no leader for an
+//!   election timeout.
 //!
 //! A wrong decision here causes an unnecessary election but never loses an entry, because Raft's rules for granting
 //! votes still apply.
@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// Voters campaign one after another in the order of their ids, this far apart, so that the first one wins without a
 /// split vote. An election takes two round trips and a sync. This replaces Raft's random timeouts, which can collide.
 const VOTER_STAGGER: Duration = Duration::from_millis(100);
-/// Delays before each attempt to connect to the leader's port. An exiting process may close it after its streams.
+/// Delays before each attempt to connect to the leader's port. An exiting process may close its port after its streams.
 const PORT_CHECK_DELAYS: [Duration; 5] = [
     Duration::ZERO,
     Duration::from_millis(20),
@@ -108,28 +108,28 @@ impl From<watch::error::RecvError> for RaftStopped {
 
 impl Timers {
     async fn run(mut self) -> Result<(), RaftStopped> {
-        let (mut known, mut since) = (Leadership::default(), Instant::now());
+        let (mut previous, mut since) = (Leadership::default(), Instant::now());
         loop {
-            let now = self.leadership.borrow_and_update().clone();
-            if known != now {
-                (known, since) = (now.clone(), Instant::now());
+            let current = self.leadership.borrow_and_update().clone();
+            if previous != current {
+                (previous, since) = (current.clone(), Instant::now());
             }
-            match (now.me, now.leader.zip(now.leader_address)) {
+            match (current.is_leader, current.leader.zip(current.leader_address)) {
                 (true, _) => self.lead().await?,
                 (false, Some((leader, address))) => self.follow(leader, &address, since).await?,
-                (false, None) => self.campaign_after_timeout(now.leader).await?,
+                (false, None) => self.campaign_after_timeout(current.leader).await?,
             }
         }
     }
 
     /// Triggers heartbeats until leadership changes. openraft skips followers that have responded recently.
     async fn lead(&mut self) -> Result<(), RaftStopped> {
-        let (every, schedule) = (self.peers.options().heartbeat_interval, self.peers.tick_schedule());
+        let (period, schedule) = (self.peers.options().heartbeat_interval, self.peers.tick_schedule());
         loop {
             tokio::select! {
                 biased;
                 changed = self.leadership.changed() => return Ok(changed?),
-                () = sleep_until(schedule.next(every)) => self.group.raft().trigger().heartbeat().await?,
+                () = sleep_until(schedule.next(period)) => self.group.raft().trigger().heartbeat().await?,
             }
         }
     }
@@ -167,7 +167,8 @@ impl Timers {
         }
         // A voter with a shorter log may already have campaigned in the same term. It cannot win, but it has voted for
         // itself. So campaign in the next term before that voter tries again, with a pre-vote to avoid another split.
-        let elected = self.leadership.wait_for(|now| now.leader.is_some() && now.leader != Some(leader));
+        let elected =
+            self.leadership.wait_for(|current| current.leader.is_some() && current.leader != Some(leader));
         match timeout(VOTER_STAGGER / 2, elected).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) => return Err(error.into()),
@@ -181,8 +182,8 @@ impl Timers {
     /// Campaigns after an election timeout. Used while no leader is known, or the leader is no longer a member.
     async fn campaign_after_timeout(&mut self, former_leader: Option<Voter>) -> Result<(), RaftStopped> {
         let voters = self.group.members().voters;
-        let alone = voters.len() == 1 && voters.contains(&self.group.replica().me());
-        if !alone {
+        let is_only_voter = voters.len() == 1 && voters.contains(&self.group.replica().me());
+        if !is_only_voter {
             let election_timeout = self.peers.options().election_timeout_min;
             if let Ok(changed) = timeout(election_timeout, self.leadership.changed()).await {
                 return Ok(changed?);
@@ -203,20 +204,21 @@ impl Timers {
     /// Waits until the voters with lower ids have had their chance, and returns whether this replica should campaign.
     ///
     /// Returns false if a leader has been elected by then, if this replica is not a voter, or if it has not yet caught
-    /// up with a replica that was removed from this node ([`quorate_storage::GroupStorage::catch_up_target`]). A voter whose
-    /// removal is not committed yet may campaign: it may be the only one that has that entry, and then no other can
-    /// win.
+    /// up with an earlier replica that was removed from this node ([`quorate_storage::GroupStorage::catch_up_target`]).
+    /// A voter whose removal is not committed yet may campaign: it may be the only voter that has the entry with the
+    /// removal, and then no other voter can win.
     async fn wait_for_turn(&mut self, former_leader: Option<Voter>) -> Result<bool, RaftStopped> {
         let me = self.group.replica().me();
         let voters = self.group.members().voters;
-        let may_stand = voters.contains(&me) || self.group.applied_members().voters.contains(&me);
-        if !may_stand || self.group.replica().storage().catch_up_target().is_some() {
+        let may_campaign = voters.contains(&me) || self.group.applied_members().voters.contains(&me);
+        if !may_campaign || self.group.replica().storage().catch_up_target().is_some() {
             return Ok(false);
         }
-        let before = voters.iter().filter(|v| **v < me && Some(**v) != former_leader).count();
-        let turn = VOTER_STAGGER * u32::try_from(before).unwrap_or(u32::MAX);
-        let elected = self.leadership.wait_for(|now| now.leader.is_some() && now.leader != former_leader);
-        match timeout(turn, elected).await {
+        let voters_ahead = voters.iter().filter(|v| **v < me && Some(**v) != former_leader).count();
+        let delay = VOTER_STAGGER * u32::try_from(voters_ahead).unwrap_or(u32::MAX);
+        let elected =
+            self.leadership.wait_for(|current| current.leader.is_some() && current.leader != former_leader);
+        match timeout(delay, elected).await {
             Ok(Ok(_)) => Ok(false),
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Ok(true),
@@ -237,8 +239,8 @@ impl Timers {
 async fn leader_exited(group: &Group, peers: &Peers, address: &str) {
     loop {
         group.leader_liveness().stream_closed.notified().await;
-        for after in PORT_CHECK_DELAYS {
-            sleep(after).await;
+        for delay in PORT_CHECK_DELAYS {
+            sleep(delay).await;
             if refuses_connections(peers, address).await {
                 return;
             }

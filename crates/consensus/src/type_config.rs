@@ -62,7 +62,7 @@ pub(crate) struct EntryData {
     /// The batch in the state machine's encoding. Opaque to Raft.
     pub(crate) bytes: Bytes,
     /// Whether the batch contains message payloads, which may outlive the Raft log.
-    pub(crate) block: bool,
+    pub(crate) has_block: bool,
     /// Notifies the batcher when the leader has synced this entry. `None` for an entry read from disk or received from
     /// a peer.
     flushed: Option<oneshot::Sender<()>>,
@@ -70,15 +70,15 @@ pub(crate) struct EntryData {
 
 impl EntryData {
     /// Creates an entry without a flush signal.
-    pub(crate) fn new(bytes: Bytes, block: bool) -> Self {
-        Self { bytes, block, flushed: None }
+    pub(crate) fn new(bytes: Bytes, has_block: bool) -> Self {
+        Self { bytes, has_block, flushed: None }
     }
 
     /// Creates an entry and a receiver that resolves when the leader has synced it. The receiver fails if the entry is
     /// refused or the node stops.
-    pub(crate) fn with_flush_signal(bytes: Bytes, block: bool) -> (Self, oneshot::Receiver<()>) {
+    pub(crate) fn with_flush_signal(bytes: Bytes, has_block: bool) -> (Self, oneshot::Receiver<()>) {
         let (flushed, signal) = oneshot::channel();
-        (Self { bytes, block, flushed: Some(flushed) }, signal)
+        (Self { bytes, has_block, flushed: Some(flushed) }, signal)
     }
 
     /// Takes the flush signal, which the caller fires after the sync.
@@ -90,19 +90,19 @@ impl EntryData {
 impl Clone for EntryData {
     /// A copy shares the bytes; the signal stays with the original.
     fn clone(&self) -> Self {
-        Self { bytes: self.bytes.clone(), block: self.block, flushed: None }
+        Self { bytes: self.bytes.clone(), has_block: self.has_block, flushed: None }
     }
 }
 
 impl PartialEq for EntryData {
     fn eq(&self, other: &Self) -> bool {
-        self.bytes == other.bytes && self.block == other.block
+        self.bytes == other.bytes && self.has_block == other.has_block
     }
 }
 
 impl fmt::Debug for EntryData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "EntryData({} bytes{})", self.bytes.len(), if self.block { ", block" } else { "" })
+        write!(f, "EntryData({} bytes{})", self.bytes.len(), if self.has_block { ", block" } else { "" })
     }
 }
 

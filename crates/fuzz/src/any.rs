@@ -72,7 +72,7 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
-        visitor.visit_bool(self.source.flip())
+        visitor.visit_bool(self.source.boolean())
     }
 
     fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
@@ -93,12 +93,12 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
         // The bytes may be a nested encoding, for which the empty input is usually valid. So generate that often.
-        let len_max = if self.source.flip() { 40 } else { 0 };
+        let len_max = if self.source.boolean() { 40 } else { 0 };
         visitor.visit_byte_buf(self.source.bytes(len_max))
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
-        if self.source.flip() { visitor.visit_some(self) } else { visitor.visit_none() }
+        if self.source.boolean() { visitor.visit_some(self) } else { visitor.visit_none() }
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
@@ -172,7 +172,7 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {
-        if self.source.flip() { self.deserialize_str(visitor) } else { self.deserialize_u64(visitor) }
+        if self.source.boolean() { self.deserialize_str(visitor) } else { self.deserialize_u64(visitor) }
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValue> {

@@ -15,48 +15,48 @@ impl Source<'_> {
     }
 
     fn damage_once(&mut self, bytes: &mut Vec<u8>) {
-        let at = self.below(bytes.len());
-        let piece = at..bytes.len().min(at + 1 + self.below(24));
+        let offset = self.below(bytes.len());
+        let piece = offset..bytes.len().min(offset + 1 + self.below(24));
         match self.byte() % 10 {
-            0 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (self.byte() % 8)),
+            0 => bytes.iter_mut().skip(offset).take(1).for_each(|byte| *byte ^= 1 << (self.byte() % 8)),
             1 => {
                 let byte = self.choose(&SPECIAL_BYTES).copied().unwrap_or_default();
-                bytes.iter_mut().skip(at).take(1).for_each(|found| *found = byte);
+                bytes.iter_mut().skip(offset).take(1).for_each(|target| *target = byte);
             }
-            2 => bytes.truncate(at),
-            3 if at < bytes.len() => drop(bytes.drain(piece)),
-            4 => self.insert_bytes(bytes, at),
-            5 if at < bytes.len() => {
+            2 => bytes.truncate(offset),
+            3 if offset < bytes.len() => drop(bytes.drain(piece)),
+            4 => self.insert_bytes(bytes, offset),
+            5 if offset < bytes.len() => {
                 let doubled = bytes[piece.clone()].to_vec();
                 drop(bytes.splice(piece.end..piece.end, doubled));
             }
-            6 if at < bytes.len() => {
+            6 if offset < bytes.len() => {
                 let moved: Vec<u8> = bytes.drain(piece).collect();
                 let to = self.below(bytes.len() + 1);
                 drop(bytes.splice(to..to, moved));
             }
             // Overwrite with an integer of 4 or 8 bytes, little-endian or big-endian.
             7 | 8 => {
-                let (number, width) = (self.number(), if self.flip() { 4 } else { 8 });
+                let (number, width) = (self.number(), if self.boolean() { 4 } else { 8 });
                 let mut number = number.to_le_bytes()[..width].to_vec();
                 if self.one_in(4) {
                     number.reverse();
                 }
-                bytes.iter_mut().skip(at).zip(number).for_each(|(found, byte)| *found = byte);
+                bytes.iter_mut().skip(offset).zip(number).for_each(|(target, byte)| *target = byte);
             }
             _ => bytes.extend(self.bytes(16)),
         }
     }
 
     /// Inserts random bytes or a huge length prefix.
-    fn insert_bytes(&mut self, bytes: &mut Vec<u8>, at: usize) {
-        let put = match self.byte() % 4 {
+    fn insert_bytes(&mut self, bytes: &mut Vec<u8>, offset: usize) {
+        let insertion = match self.byte() % 4 {
             0 => vec![0xfd, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f],
             1 => vec![0xfc, 0xff, 0xff, 0xff, 0x03],
             2 => vec![0xff, 0xff, 0xff, 0xff, 0x0f],
             _ => self.bytes(12),
         };
-        drop(bytes.splice(at..at, put));
+        drop(bytes.splice(offset..offset, insertion));
     }
 }
 

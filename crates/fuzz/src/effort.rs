@@ -1,7 +1,7 @@
 //! How many cases the randomised tests run.
 //!
-//! `cargo test` runs a sample, so that it ends within minutes. `cargo full` runs everything. CONTRIBUTING.md says who runs
-//! which command and when.
+//! `cargo test` runs a sample, so that it ends within minutes. `cargo full` runs everything. CONTRIBUTING.md explains
+//! when to use each command.
 
 /// The environment variable that selects the full run. The alias `cargo full` in `.cargo/config.toml` sets it.
 const FULL_RUN: &str = "FULL_TESTS";

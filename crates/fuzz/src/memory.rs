@@ -11,10 +11,10 @@ thread_local! {
 
 fn count(bytes: isize) {
     // The thread-local may already be destroyed while a thread exits.
-    let _ = ALLOCATED.try_with(|held| {
-        let (now, peak) = held.get();
-        let now = now.saturating_add(bytes);
-        held.set((now, peak.max(now)));
+    let _ = ALLOCATED.try_with(|counters| {
+        let (current, peak) = counters.get();
+        let current = current.saturating_add(bytes);
+        counters.set((current, peak.max(current)));
     });
 }
 
@@ -43,26 +43,26 @@ unsafe impl GlobalAlloc for CountingAllocator {
         unsafe { System.alloc_zeroed(layout) }
     }
 
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
+    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
         count(-signed(layout.size()));
         // SAFETY: the caller upholds the contract of this method.
-        unsafe { System.dealloc(at, layout) }
+        unsafe { System.dealloc(ptr, layout) }
     }
 
-    unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(signed(size).saturating_sub(signed(layout.size())));
         // SAFETY: the caller upholds the contract of this method.
-        unsafe { System.realloc(at, layout, size) }
+        unsafe { System.realloc(ptr, layout, size) }
     }
 }
 
 /// Runs `work` and returns its result and the peak number of additional bytes that it allocated on this thread.
 pub fn peak_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
-    let (before, _) = ALLOCATED.get();
-    ALLOCATED.set((before, before));
+    let (baseline, _) = ALLOCATED.get();
+    ALLOCATED.set((baseline, baseline));
     let result = work();
     let (_, peak) = ALLOCATED.get();
-    (result, usize::try_from(peak.saturating_sub(before)).unwrap_or_default())
+    (result, usize::try_from(peak.saturating_sub(baseline)).unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -42,8 +42,8 @@ pub struct InputStats {
     accepted: AtomicU64,
 }
 
-fn increment(to: &AtomicU64) {
-    to.fetch_add(1, Ordering::Relaxed);
+fn increment(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
 }
 
 impl InputStats {

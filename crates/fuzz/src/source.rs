@@ -55,7 +55,7 @@ impl<'a> Source<'a> {
     }
 
     /// Returns true or false with equal probability.
-    pub fn flip(&mut self) -> bool {
+    pub fn boolean(&mut self) -> bool {
         self.byte() & 1 == 1
     }
 
@@ -71,8 +71,8 @@ impl<'a> Source<'a> {
     }
 
     /// Chooses an element, or returns `None` if the slice is empty.
-    pub fn choose<'t, T>(&mut self, of: &'t [T]) -> Option<&'t T> {
-        of.get(self.below(of.len()))
+    pub fn choose<'t, T>(&mut self, items: &'t [T]) -> Option<&'t T> {
+        items.get(self.below(items.len()))
     }
 
     /// Returns a number, usually a small one or a boundary value.
@@ -100,14 +100,14 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Generates an encoded protobuf message field by field. A field is kept only if `can_be_read` accepts the result.
-    pub fn protobuf_message(&mut self, can_be_read: impl Fn(&[u8]) -> bool) -> Vec<u8> {
+    /// Generates an encoded protobuf message field by field. A field is kept only if `is_decodable` accepts the result.
+    pub fn protobuf_message(&mut self, is_decodable: impl Fn(&[u8]) -> bool) -> Vec<u8> {
         let mut message = Vec::new();
         for _ in 0..self.below(12) {
-            let before = message.len();
+            let valid_len = message.len();
             self.protobuf_field(&mut message, 2);
-            if !can_be_read(&message) {
-                message.truncate(before);
+            if !is_decodable(&message) {
+                message.truncate(valid_len);
             }
         }
         message
@@ -115,7 +115,7 @@ impl<'a> Source<'a> {
 
     fn protobuf_field(&mut self, out: &mut Vec<u8>, depth: u8) {
         let number = (1 + self.byte() % 15) << 3;
-        if self.flip() {
+        if self.boolean() {
             out.push(number);
             return varint(out, self.number());
         }

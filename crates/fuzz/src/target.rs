@@ -17,7 +17,7 @@ pub struct Codec<T, E> {
 pub struct Target<'c, T, E> {
     codec: &'c Codec<T, E>,
     /// Recomputes the checksum of a damaged encoding.
-    seal: Option<fn(&mut Vec<u8>)>,
+    fix_checksum: Option<fn(&mut Vec<u8>)>,
     /// Bytes that the decoder may allocate for any input.
     base_bytes: usize,
     /// Additional bytes that the decoder may allocate per input byte.
@@ -29,13 +29,13 @@ impl<'c, T: PartialEq + Debug, E: Debug> Target<'c, T, E> {
     /// their encoding, and `serde` preallocates up to 1 MiB for the declared length of a list.
     #[must_use]
     pub fn new(codec: &'c Codec<T, E>) -> Self {
-        Self { codec, seal: None, base_bytes: 4 << 20, bytes_per_input_byte: 256 }
+        Self { codec, fix_checksum: None, base_bytes: 4 << 20, bytes_per_input_byte: 256 }
     }
 
-    /// Also tests each damaged encoding after `seal` has recomputed its checksum.
+    /// Also tests each damaged encoding after `fix_checksum` has recomputed its checksum.
     #[must_use]
-    pub fn with_checksum(self, seal: fn(&mut Vec<u8>)) -> Self {
-        Self { seal: Some(seal), ..self }
+    pub fn with_checksum(self, fix_checksum: fn(&mut Vec<u8>)) -> Self {
+        Self { fix_checksum: Some(fix_checksum), ..self }
     }
 
     /// Limits the decoder's memory to `base_bytes` plus `bytes_per_input_byte` for each byte of input.
@@ -45,33 +45,37 @@ impl<'c, T: PartialEq + Debug, E: Debug> Target<'c, T, E> {
     }
 
     /// Asserts that `value` round-trips, then damages its encoding and calls [`Self::check_damaged`].
-    pub fn check(&self, source: &mut Source<'_>, seen: &InputStats, value: &T) {
-        seen.count_valid();
+    pub fn check(&self, source: &mut Source<'_>, stats: &InputStats, value: &T) {
+        stats.count_valid();
         let mut bytes = (self.codec.encode)(value);
-        let decoded = self.read(&bytes);
+        let decoded = self.checked_decode(&bytes);
         assert_eq!(decoded.as_ref().ok(), Some(value), "the value did not round-trip: {decoded:?}");
         source.damage(&mut bytes);
-        self.check_damaged(seen, &bytes);
-        if let Some(seal) = self.seal {
-            seal(&mut bytes);
-            self.check_damaged(seen, &bytes);
+        self.check_damaged(stats, &bytes);
+        if let Some(fix_checksum) = self.fix_checksum {
+            fix_checksum(&mut bytes);
+            self.check_damaged(stats, &bytes);
         }
     }
 
     /// Asserts that the decoder either refuses `bytes` or returns a value that round-trips.
-    pub fn check_damaged(&self, seen: &InputStats, bytes: &[u8]) {
-        let read = self.read(bytes);
-        seen.count_damaged(read.is_ok());
-        if let Ok(value) = read {
-            let again = self.read(&(self.codec.encode)(&value));
-            assert_eq!(again.as_ref().ok(), Some(&value), "an accepted value did not round-trip: {again:?}");
+    pub fn check_damaged(&self, stats: &InputStats, bytes: &[u8]) {
+        let result = self.checked_decode(bytes);
+        stats.count_damaged(result.is_ok());
+        if let Ok(value) = result {
+            let round_trip = self.checked_decode(&(self.codec.encode)(&value));
+            assert_eq!(
+                round_trip.as_ref().ok(),
+                Some(&value),
+                "an accepted value did not round-trip: {round_trip:?}"
+            );
         }
     }
 
-    fn read(&self, bytes: &[u8]) -> Result<T, E> {
-        let (read, peak) = peak_bytes(|| (self.codec.decode)(bytes));
+    fn checked_decode(&self, bytes: &[u8]) -> Result<T, E> {
+        let (result, peak) = peak_bytes(|| (self.codec.decode)(bytes));
         let bound = self.base_bytes + self.bytes_per_input_byte * bytes.len();
         assert!(peak <= bound, "allocated {peak} bytes for an input of {} bytes: {bytes:02x?}", bytes.len());
-        read
+        result
     }
 }

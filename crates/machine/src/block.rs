@@ -52,9 +52,9 @@ pub fn fragment(bodies: &[impl AsRef<[u8]>]) -> Bytes {
 ///
 /// Readers refuse a fragment that is larger than 4 GiB. Callers enforce a much lower limit.
 pub fn append_fragment(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>]) {
-    let bytes = bodies.iter().map(|body| body.as_ref().len()).sum();
-    block.reserve(fragment_bytes(bodies.len(), bytes));
-    append_header(block, bodies, bytes);
+    let body_bytes = bodies.iter().map(|body| body.as_ref().len()).sum();
+    block.reserve(fragment_bytes(bodies.len(), body_bytes));
+    append_header(block, bodies, body_bytes);
     bodies.iter().for_each(|body| block.put_slice(body.as_ref()));
 }
 
@@ -65,15 +65,15 @@ pub fn append_fragment_in_parts(block: &mut Parts, bodies: &[Bytes]) {
     bodies.iter().for_each(|body| block.put(body));
 }
 
-/// Appends the header and the table of end positions. `bytes` is the total size of the bodies.
-fn append_header(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>], bytes: usize) {
-    let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-    block.put_u32_le(number(fragment_bytes(bodies.len(), bytes)));
-    block.put_u32_le(number(bodies.len()));
+/// Appends the header and the table of end positions. `body_bytes` is the total size of the bodies.
+fn append_header(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>], body_bytes: usize) {
+    let to_u32 = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+    block.put_u32_le(to_u32(fragment_bytes(bodies.len(), body_bytes)));
+    block.put_u32_le(to_u32(bodies.len()));
     let mut end = 0;
     for body in bodies {
         end += body.as_ref().len();
-        block.put_u32_le(number(end));
+        block.put_u32_le(to_u32(end));
     }
 }
 
@@ -89,25 +89,25 @@ pub fn fragment_bytes(count: usize, bytes: usize) -> usize {
 /// # Errors
 /// [`BlockError`] if the block is malformed or has too few bodies.
 pub fn bodies(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Vec<Bytes>, BlockError> {
-    let (mut at, mut skip, mut left) = (fragment as usize, slot as usize, count as usize);
-    let mut found = Vec::new();
-    while left > 0 && at < block.len() {
-        let view = FragmentView::at(block, at)?;
+    let (mut position, mut skip, mut remaining) = (fragment as usize, slot as usize, count as usize);
+    let mut bodies = Vec::new();
+    while remaining > 0 && position < block.len() {
+        let view = FragmentView::at(block, position)?;
         if skip >= view.count {
             skip -= view.count;
         } else {
-            let take = left.min(view.count - skip);
+            let take = remaining.min(view.count - skip);
             for i in skip..skip + take {
-                let (from, to) = view.body(i).ok_or(BlockError::Malformed { at })?;
-                found.push(block.slice(from..to));
+                let (from, to) = view.body(i).ok_or(BlockError::Malformed { at: position })?;
+                bodies.push(block.slice(from..to));
             }
-            left -= take;
+            remaining -= take;
             skip = 0;
         }
-        at = view.end;
+        position = view.end;
     }
-    match u32::try_from(left) {
-        Ok(0) => Ok(found),
+    match u32::try_from(remaining) {
+        Ok(0) => Ok(bodies),
         Ok(missing) => Err(BlockError::Missing { missing }),
         Err(_) => Err(BlockError::Missing { missing: u32::MAX }),
     }
@@ -120,14 +120,14 @@ pub fn bodies(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Vec
 /// [`BlockError`] as for [`bodies`].
 pub fn span(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Range<usize>, BlockError> {
     let begin = fragment as usize;
-    let (mut at, mut left) = (begin, slot as usize + count as usize);
-    while left > 0 && at < block.len() {
-        let view = FragmentView::at(block, at)?;
-        left = left.saturating_sub(view.count);
-        at = view.end;
+    let (mut position, mut remaining) = (begin, slot as usize + count as usize);
+    while remaining > 0 && position < block.len() {
+        let view = FragmentView::at(block, position)?;
+        remaining = remaining.saturating_sub(view.count);
+        position = view.end;
     }
-    match u32::try_from(left) {
-        Ok(0) => Ok(begin..at),
+    match u32::try_from(remaining) {
+        Ok(0) => Ok(begin..position),
         missing => Err(BlockError::Missing { missing: missing.unwrap_or(u32::MAX) }),
     }
 }
@@ -146,17 +146,18 @@ struct FragmentView<'a> {
 impl<'a> FragmentView<'a> {
     fn at(block: &'a [u8], at: usize) -> Result<Self, BlockError> {
         let malformed = BlockError::Malformed { at };
-        let bytes = read_u32(block, at).ok_or(malformed)?;
+        let total_bytes = read_u32(block, at).ok_or(malformed)?;
         let count = read_u32(block, at + END_BYTES).ok_or(malformed)?;
         let table = at + HEADER_BYTES;
         let start = count.checked_mul(END_BYTES).and_then(|t| table.checked_add(t)).ok_or(malformed)?;
-        let end = at.checked_add(bytes).ok_or(malformed)?;
+        let end = at.checked_add(total_bytes).ok_or(malformed)?;
         if start > end || end > block.len() || count == 0 {
             return Err(malformed);
         }
         Ok(Self { bytes: block, table, start, end, count })
     }
 
+    /// The start and end position of body number `i`; `None` if the table is malformed.
     fn body(&self, i: usize) -> Option<(usize, usize)> {
         let from = if i == 0 { 0 } else { read_u32(self.bytes, self.table + END_BYTES * (i - 1))? };
         let to = read_u32(self.bytes, self.table + END_BYTES * i)?;

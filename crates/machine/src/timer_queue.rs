@@ -19,30 +19,30 @@ impl<K> Default for TimerQueue<K> {
 
 impl<K: Copy + Ord> TimerQueue<K> {
     /// Sets the deadline of a key, or removes the key if the deadline is `None`.
-    pub(crate) fn set(&mut self, key: K, at: Option<Millis>) {
-        if self.deadlines.get(&key).copied() == at {
+    pub(crate) fn set(&mut self, key: K, deadline: Option<Millis>) {
+        if self.deadlines.get(&key).copied() == deadline {
             return;
         }
-        let before = match at {
-            Some(at) => {
-                self.by_deadline.insert((at, key));
-                self.deadlines.insert(key, at)
+        let previous = match deadline {
+            Some(deadline) => {
+                self.by_deadline.insert((deadline, key));
+                self.deadlines.insert(key, deadline)
             }
             None => self.deadlines.remove(&key),
         };
-        if let Some(before) = before {
-            self.by_deadline.remove(&(before, key));
+        if let Some(previous) = previous {
+            self.by_deadline.remove(&(previous, key));
         }
     }
 
     /// The earliest deadline.
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
-        self.by_deadline.first().map(|(at, _)| *at)
+        self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
     /// The key with the earliest deadline, if that deadline is at or before `now`.
     pub(crate) fn first_due(&self, now: Millis) -> Option<K> {
-        self.by_deadline.first().filter(|(at, _)| *at <= now).map(|(_, key)| *key)
+        self.by_deadline.first().filter(|(deadline, _)| *deadline <= now).map(|(_, key)| *key)
     }
 }
 

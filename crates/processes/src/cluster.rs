@@ -123,7 +123,7 @@ impl LocalCluster {
         let mut waiting: Vec<usize> = (0..self.nodes.len()).collect();
         loop {
             let mut not_ready_yet = Vec::new();
-            let mut last = None;
+            let mut first_unready = None;
             for index in waiting {
                 let Some(node) = self.nodes.get_mut(index) else { continue };
                 node.check()?;
@@ -131,13 +131,13 @@ impl LocalCluster {
                 match check_readiness(spec.ports.http).await {
                     Readiness::Ready => on_ready(spec, start.elapsed()),
                     other => {
-                        last.get_or_insert((index, other));
+                        first_unready.get_or_insert((index, other));
                         not_ready_yet.push(index);
                     }
                 }
             }
             waiting = not_ready_yet;
-            let Some((index, state)) = last else { return Ok(()) };
+            let Some((index, state)) = first_unready else { return Ok(()) };
             if start.elapsed() >= timeout {
                 return Err(self.not_ready(index, timeout, &state));
             }

@@ -71,7 +71,7 @@ impl Ports {
     ///
     /// # Errors
     /// [`PortsError::NoneFree`].
-    pub fn free(nodes: u16) -> Result<Vec<Self>, PortsError> {
+    pub fn find_free(nodes: u16) -> Result<Vec<Self>, PortsError> {
         let span = u32::from(SEARCH_RANGE.end - SEARCH_RANGE.start);
         let offset = std::process::id().wrapping_mul(97) % span;
         let mut free = (0..span)
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn free_ports_are_distinct() {
-        let ports = Ports::free(5).unwrap();
+        let ports = Ports::find_free(5).unwrap();
         let all: BTreeSet<u16> = ports.iter().flat_map(|p| [p.client, p.peer, p.http]).collect();
         assert_eq!(all.len(), 15);
     }

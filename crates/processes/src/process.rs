@@ -126,14 +126,14 @@ pub struct Process {
     /// The child's stdin. A node stops when this pipe closes. Stored outside `child`, because `Child::wait` closes
     /// stdin, which the node would treat as a second stop signal.
     stdin: Option<ChildStdin>,
-    paused: bool,
+    is_paused: bool,
 }
 
 impl Process {
     /// Creates a handle without starting the process.
     #[must_use]
     pub fn new(command: Command) -> Self {
-        Self { command, child: None, stdin: None, paused: false }
+        Self { command, child: None, stdin: None, is_paused: false }
     }
 
     /// Returns the command that starts the process.
@@ -156,7 +156,7 @@ impl Process {
     /// Returns whether the process is stopped by [`Process::pause`].
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.paused
+        self.is_paused
     }
 
     /// Starts the process. Does nothing if it is already running.
@@ -168,9 +168,9 @@ impl Process {
             return Ok(());
         }
         let Command { name, program, arguments, environment, log } = &self.command;
-        let directory = |source| ProcessError::Directory { path: log.clone(), source };
-        let output = OpenOptions::new().create(true).append(true).open(log).map_err(directory)?;
-        let errors = output.try_clone().map_err(directory)?;
+        let log_error = |source| ProcessError::Directory { path: log.clone(), source };
+        let output = OpenOptions::new().create(true).append(true).open(log).map_err(log_error)?;
+        let errors = output.try_clone().map_err(log_error)?;
         let mut child = tokio::process::Command::new(program)
             .args(arguments)
             .env_clear()
@@ -187,7 +187,7 @@ impl Process {
             .map_err(|source| ProcessError::Spawn { name: name.clone(), program: program.clone(), source })?;
         self.stdin = child.stdin.take();
         self.child = Some(child);
-        self.paused = false;
+        self.is_paused = false;
         Ok(())
     }
 
@@ -199,7 +199,7 @@ impl Process {
         // The process may have just exited, which is not an error.
         let _ = self.signal(Signal::KILL);
         let Some(mut child) = self.child.take() else { return Ok(()) };
-        self.paused = false;
+        self.is_paused = false;
         let name = &self.command.name;
         child.kill().await.map_err(|source| ProcessError::Signal { name: name.clone(), source })
     }
@@ -210,7 +210,7 @@ impl Process {
     /// [`ProcessError::Signal`].
     pub fn pause(&mut self) -> Result<(), ProcessError> {
         self.signal(Signal::STOP)?;
-        self.paused = self.child.is_some();
+        self.is_paused = self.child.is_some();
         Ok(())
     }
 
@@ -219,7 +219,7 @@ impl Process {
     /// # Errors
     /// [`ProcessError::Signal`].
     pub fn resume(&mut self) -> Result<(), ProcessError> {
-        self.paused = false;
+        self.is_paused = false;
         self.signal(Signal::CONT)
     }
 
@@ -228,7 +228,7 @@ impl Process {
     /// # Errors
     /// [`ProcessError::Signal`].
     pub fn terminate(&mut self) -> Result<(), ProcessError> {
-        if self.paused {
+        if self.is_paused {
             self.resume()?;
         }
         self.signal(Signal::TERM)
@@ -247,8 +247,8 @@ impl Process {
     /// # Errors
     /// [`ProcessError::Exited`] with the end of its log.
     pub fn check(&mut self) -> Result<(), ProcessError> {
-        let ended = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
-        let Some(status) = ended else { return Ok(()) };
+        let exit_status = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
+        let Some(status) = exit_status else { return Ok(()) };
         self.child = None;
         Err(ProcessError::Exited {
             name: self.command.name.clone(),
@@ -297,8 +297,8 @@ fn tail(path: &Path) -> String {
         let mut bytes = Vec::new();
         file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        let whole = if skipped > 0 { text.split_once('\n').map_or("", |(_, rest)| rest) } else { &text };
-        Ok(whole.trim_end().to_owned())
+        let lines = if skipped > 0 { text.split_once('\n').map_or("", |(_, rest)| rest) } else { &text };
+        Ok(lines.trim_end().to_owned())
     };
     read().unwrap_or_default()
 }

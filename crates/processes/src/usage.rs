@@ -54,14 +54,14 @@ impl Sub for Usage {
 /// If the process does not exist, or `/proc` does not have the Linux format.
 pub fn usage(pid: u32) -> io::Result<Usage> {
     let parents = parents()?;
-    let mut all = vec![pid];
+    let mut pids = vec![pid];
     let mut next = 0;
-    while let Some(&parent) = all.get(next) {
-        all.extend(parents.iter().filter(|(_, of)| **of == parent).map(|(child, _)| *child));
+    while let Some(&parent) = pids.get(next) {
+        pids.extend(parents.iter().filter(|(_, ppid)| **ppid == parent).map(|(child, _)| *child));
         next += 1;
     }
     let mut sum = process_usage(pid)?;
-    for child in all.into_iter().skip(1) {
+    for child in pids.into_iter().skip(1) {
         // A child that has just exited counts as zero.
         sum = sum + process_usage(child).unwrap_or_default();
     }

@@ -69,7 +69,7 @@ fn records(number: u64, entries: u64) -> Vec<Record> {
     let len = usize::try_from(MESSAGES / entries).unwrap() * MESSAGE_BYTES;
     let bytes = Bytes::from(vec![b'x'; len]);
     // The entries have no blocks, because blocks are retained until a checkpoint drops them.
-    let record = |index| Record { id: LogId { term: 1, index }, block: false, bytes: bytes.clone() };
+    let record = |index| Record { id: LogId { term: 1, index }, has_block: false, bytes: bytes.clone() };
     (first..first + entries).map(record).collect()
 }
 

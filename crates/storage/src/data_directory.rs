@@ -3,20 +3,27 @@
 use crate::departed_groups::DEPARTED_GROUPS_FILE;
 use crate::disk::Disk;
 use crate::error::{StorageError, io};
-use crate::log::{self, DAMAGED, UNSYNCED};
-use crate::shared::STORE_BROKEN;
+use crate::log::{self, DAMAGED_MARKER, UNSYNCED_MARKER};
+use crate::shared::STORE_BROKEN_MARKER;
 use crate::snapshot;
 use quorate_types::simulation;
 
 /// The names that this crate uses in the data directory. Each may also appear with the suffix `.tmp`.
-const DATA_NAMES: [&str; 7] =
-    [log::DIR, DAMAGED, UNSYNCED, STORE, STORE_BROKEN, snapshot::DIR, DEPARTED_GROUPS_FILE];
-/// The directory of the row store. The implementation of [`OpenStore`] must use this name.
-const STORE: &str = "store";
+const DATA_NAMES: [&str; 7] = [
+    log::DIR,
+    DAMAGED_MARKER,
+    UNSYNCED_MARKER,
+    STORE_DIR,
+    STORE_BROKEN_MARKER,
+    snapshot::DIR,
+    DEPARTED_GROUPS_FILE,
+];
+/// The directory of the row store. The implementation of [`crate::OpenStore`] must use this name.
+const STORE_DIR: &str = "store";
 /// The name prefix of row stores that were moved aside.
 const STORE_ASIDE_PREFIX: &str = "store.aside-";
 /// The name prefix of the directories into which [`set_aside`] moves data.
-const ASIDE: &str = "aside-";
+const ASIDE_PREFIX: &str = "aside-";
 
 /// Returns true if `name` belongs to this crate. Other names must be left alone: for example, the root of a volume has
 /// a `lost+found` directory that only root may move.
@@ -30,8 +37,8 @@ fn is_data(name: &str) -> bool {
 /// # Errors
 /// Fails if the directory cannot be listed.
 pub async fn has_data(disk: &dyn Disk) -> Result<bool, StorageError> {
-    let found = disk.list("").await.map_err(io("listing", "the data directory"))?;
-    Ok(found.iter().any(|name| is_data(name) || name.starts_with(ASIDE)))
+    let names = disk.list("").await.map_err(io("listing", "the data directory"))?;
+    Ok(names.iter().any(|name| is_data(name) || name.starts_with(ASIDE_PREFIX)))
 }
 
 /// Returns the first name of the form `aside-N` that does not exist in the data directory.
@@ -39,12 +46,12 @@ pub async fn has_data(disk: &dyn Disk) -> Result<bool, StorageError> {
 /// # Errors
 /// Fails if the directory cannot be listed.
 pub async fn unused_aside_name(disk: &dyn Disk) -> Result<String, StorageError> {
-    let found = disk.list("").await.map_err(io("listing", "the data directory"))?;
+    let names = disk.list("").await.map_err(io("listing", "the data directory"))?;
     let mut number = 1_u64;
-    while found.contains(&format!("{ASIDE}{number}")) {
+    while names.contains(&format!("{ASIDE_PREFIX}{number}")) {
         number += 1;
     }
-    Ok(format!("{ASIDE}{number}"))
+    Ok(format!("{ASIDE_PREFIX}{number}"))
 }
 
 /// Moves the log, the row store, the snapshots and the marker files into the directory `aside`. Deletes nothing, and
@@ -55,14 +62,14 @@ pub async fn unused_aside_name(disk: &dyn Disk) -> Result<String, StorageError> 
 ///
 /// # Errors
 /// Fails if a disk operation fails.
-pub async fn set_aside(disk: &dyn Disk, aside: &str) -> Result<(), StorageError> {
+pub async fn set_aside(disk: &dyn Disk, aside_dir: &str) -> Result<(), StorageError> {
     simulation::reached("quarantine");
-    disk.create_dir(aside).await.map_err(io("creating", aside))?;
-    let found = disk.list("").await.map_err(io("listing", "the data directory"))?;
-    for name in found.iter().filter(|name| is_data(name)) {
-        disk.rename(name, &format!("{aside}/{name}")).await.map_err(io("renaming", name))?;
+    disk.create_dir(aside_dir).await.map_err(io("creating", aside_dir))?;
+    let names = disk.list("").await.map_err(io("listing", "the data directory"))?;
+    for name in names.iter().filter(|name| is_data(name)) {
+        disk.rename(name, &format!("{aside_dir}/{name}")).await.map_err(io("renaming", name))?;
     }
-    for dir in [aside, ""] {
+    for dir in [aside_dir, ""] {
         disk.sync_dir(dir).await.map_err(io("syncing", dir))?;
     }
     Ok(())

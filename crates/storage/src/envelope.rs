@@ -88,9 +88,9 @@ pub(crate) fn unseal(sealed: &[u8], version: u8) -> Result<Decoder<'_>, Malforme
     if crc32c::crc32c(content) != u32::from_le_bytes(*crc) {
         return Err(Malformed::Checksum);
     }
-    let (found, content) = content.split_first().ok_or(Malformed::Length)?;
-    if *found != version {
-        return Err(Malformed::Version(*found));
+    let (stored_version, content) = content.split_first().ok_or(Malformed::Length)?;
+    if *stored_version != version {
+        return Err(Malformed::Version(*stored_version));
     }
     Ok(Decoder(content))
 }

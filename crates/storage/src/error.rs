@@ -14,10 +14,10 @@ use thiserror::Error;
 pub enum StorageError {
     /// A file system call failed. It is never retried, because the contents of the disk are unknown after a failed
     /// sync.
-    #[error("{doing} {path}: {source}")]
+    #[error("{operation} {path}: {source}")]
     Io {
         /// The operation that failed, such as "opening".
-        doing: &'static str,
+        operation: &'static str,
         /// The file, relative to the data directory.
         path: String,
         /// The error from the operating system.
@@ -66,7 +66,8 @@ pub enum StorageError {
         /// The limit in bytes.
         max: usize,
     },
-    /// A snapshot cannot be installed because one of its live blocks is neither in the log nor was received.
+    /// A snapshot cannot be installed because it needs a block (the payloads of an entry) that is not in the log and
+    /// was not received.
     #[error("group {group}: the snapshot at {last} needs the block of entry {index}, which is missing")]
     MissingBlock {
         /// The group.
@@ -96,9 +97,9 @@ impl StorageError {
 }
 
 /// Returns a function that adds the operation and the path to an I/O error.
-pub(crate) fn io(doing: &'static str, path: &str) -> impl FnOnce(io::Error) -> StorageError {
+pub(crate) fn io(operation: &'static str, path: &str) -> impl FnOnce(io::Error) -> StorageError {
     let path = path.to_owned();
-    move |source| StorageError::Io { doing, path, source }
+    move |source| StorageError::Io { operation, path, source }
 }
 
 /// The failure to open a data directory.

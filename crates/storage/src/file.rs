@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::io::ErrorKind;
 
 const VERSION: u8 = 1;
-/// Upper bound on the size of such a file. The largest is the index of a segment that is full of tiny records.
+/// Upper bound on the size of a checksummed file. The largest is the index of a segment that is full of tiny records.
 const BYTES_MAX: u64 = 256 << 20;
 
 /// Reads a file that [`replace_checked`] wrote. Returns `None` if the file does not exist.
@@ -24,13 +24,13 @@ pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>
     let len = file.size().await.map_err(io("measuring", path))?;
     let len = usize::try_from(len.min(BYTES_MAX)).map_err(|_| corrupt(Malformed::Length))?;
     let bytes = unreadable::read(&*file, 0, len).await.map_err(io("reading", path))?;
-    let content = |bytes: &[u8]| {
+    let parse_content = |bytes: &[u8]| {
         let mut fields = unseal(bytes, VERSION)?;
         let content = fields.bytes()?.to_vec();
         fields.end()?;
         Ok(content)
     };
-    content(&bytes).map(Some).map_err(corrupt)
+    parse_content(&bytes).map(Some).map_err(corrupt)
 }
 
 /// Atomically replaces the content of `path`. After a power cut the file holds either the old or the new content. The
@@ -40,12 +40,12 @@ pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>
 /// [`StorageError::Io`] if a disk operation fails. The file then still holds the old or the new content in full.
 pub async fn replace_checked(disk: &dyn Disk, path: &str, content: &[u8]) -> Result<(), StorageError> {
     let sealed = Bytes::from(Encoder::new(VERSION).bytes(content).seal());
-    let new = format!("{path}.tmp");
-    let file = disk.open(&new, true).await.map_err(io("creating", &new))?;
-    file.truncate(0).await.map_err(io("emptying", &new))?;
-    file.write_at(0, sealed).await.map_err(io("writing", &new))?;
-    file.sync().await.map_err(io("syncing", &new))?;
-    disk.rename(&new, path).await.map_err(io("renaming", &new))?;
+    let temp_path = format!("{path}.tmp");
+    let file = disk.open(&temp_path, true).await.map_err(io("creating", &temp_path))?;
+    file.truncate(0).await.map_err(io("emptying", &temp_path))?;
+    file.write_at(0, sealed).await.map_err(io("writing", &temp_path))?;
+    file.sync().await.map_err(io("syncing", &temp_path))?;
+    disk.rename(&temp_path, path).await.map_err(io("renaming", &temp_path))?;
     let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
     disk.sync_dir(dir).await.map_err(io("syncing", dir))
 }

@@ -2,7 +2,8 @@
 //!
 //! Rows are stored under a *generation* number. Installing a snapshot writes the new rows under the next generation and
 //! then switches to it in one atomic step. A row that is too large for one value of the store is split into *parts*. A
-//! block is *live* while the state machine still needs its payloads; the store has one key for each live block.
+//! *block* is the message payloads of one log entry. It is *live* while the state machine still needs them; the store
+//! has one key for each live block.
 
 use crate::envelope::{Encoder, Malformed, unseal};
 use crate::error::StorageError;
@@ -15,7 +16,7 @@ use thiserror::Error;
 
 const VERSION: u8 = 1;
 /// Approximate batch size for scans and writes that need not be atomic.
-const STEP_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 /// Maximum length of a row key, chosen so that the escaped key stays below the store's limit.
 pub(crate) const ROW_KEY_BYTES_MAX: usize = 1 << 10;
 /// Maximum length of `meta`, which must fit in one value of the store together with the other fields.
@@ -44,17 +45,18 @@ impl GroupRowsError {
 pub(crate) struct GroupRows {
     /// The last entry whose effects are included in the rows.
     pub(crate) applied: Option<LogId>,
+    /// Opaque data that the caller stored with the checkpoint, such as the membership.
     pub(crate) meta: Option<Vec<u8>>,
     /// The generation of the current rows. Installing a snapshot increments it.
     pub(crate) generation: u64,
     /// The last entry of the snapshot that started this generation. The log must be purged up to this entry.
     pub(crate) installed: Option<LogId>,
     /// Whether the group was removed. A group that is created again gets a new `GroupRows`.
-    pub(crate) removed: bool,
+    pub(crate) is_removed: bool,
     /// The number of parts of each row that has more than one, by row key.
     part_counts: BTreeMap<Vec<u8>, u16>,
     /// The rows that were read at startup, held until the replica takes them.
-    preloaded: Option<Vec<Row>>,
+    preloaded_rows: Option<Vec<Row>>,
 }
 
 impl GroupRows {
@@ -79,9 +81,9 @@ impl GroupRows {
             installed: fields.log_id()?,
             generation: fields.u64()?,
             meta: fields.optional()?.map(<[u8]>::to_vec),
-            removed: false,
+            is_removed: false,
             part_counts: BTreeMap::new(),
-            preloaded: None,
+            preloaded_rows: None,
         };
         fields.end()?;
         Ok(group_rows)
@@ -102,7 +104,7 @@ impl GroupRows {
     pub(crate) fn row_changes(&mut self, group: GroupId, key: &[u8], value: Option<&[u8]>) -> Vec<Change> {
         let parts = value.map(parts_of).unwrap_or_default();
         let count = u16::try_from(parts.len()).unwrap_or(u16::MAX);
-        let before = if count > 1 {
+        let previous_count = if count > 1 {
             self.part_counts.insert(key.to_vec(), count)
         } else {
             self.part_counts.remove(key)
@@ -113,21 +115,22 @@ impl GroupRows {
         };
         let mut changes: Vec<Change> = parts.iter().enumerate().map(part).collect();
         changes.extend(
-            (count..before.unwrap_or(1)).map(|part| (row_key(group, self.generation, key, part), None)),
+            (count..previous_count.unwrap_or(1))
+                .map(|part| (row_key(group, self.generation, key, part), None)),
         );
         changes
     }
 
     /// Reads every row when the storage is opened, so that a damaged row store is found and rebuilt in the same start.
     pub(crate) async fn preload(&mut self, store: &dyn Store, group: GroupId) -> Result<(), GroupRowsError> {
-        self.preloaded = Some(self.read_rows(store, group).await?);
+        self.preloaded_rows = Some(self.read_rows(store, group).await?);
         Ok(())
     }
 
     /// Takes the rows that [`GroupRows::preload`] read. Returns them only once, because they do not reflect later
     /// changes.
     pub(crate) fn take_preloaded(&mut self) -> Option<Vec<Row>> {
-        self.preloaded.take()
+        self.preloaded_rows.take()
     }
 
     /// Reads all rows, and deletes parts that no longer belong to a row.
@@ -139,11 +142,11 @@ impl GroupRows {
         let mut rows: Vec<Row> = Vec::new();
         let (mut from, to) =
             (Key::Rows(group, self.generation).encode(), Key::Rows(group, self.generation + 1).encode());
-        let (mut next_part, mut parts, mut orphans) = (0, 0, Vec::new());
+        let (mut next_part, mut part_count, mut orphans) = (0, 0, Vec::new());
         // Assigned to `self` only after all rows are read, because the caller may cancel this future.
         let mut part_counts = BTreeMap::new();
         loop {
-            let page = store.scan(from, to.clone(), STEP_BYTES).await?;
+            let page = store.scan(from, to.clone(), BATCH_BYTES).await?;
             let Some((last, _)) = page.last() else { break };
             from = next_key(last);
             for (key, value) in page {
@@ -152,16 +155,16 @@ impl GroupRows {
                 let (count, bytes) = (fields.u32()?, fields.bytes()?);
                 fields.end()?;
                 if part == 0 {
-                    check_complete(next_part, parts)?;
-                    (next_part, parts) = (1, count);
+                    check_complete(next_part, part_count)?;
+                    (next_part, part_count) = (1, count);
                     if let Some(count) = u16::try_from(count).ok().filter(|count| *count > 1) {
                         part_counts.insert(row.clone(), count);
                     }
                     rows.push(Row { key: row, value: bytes.to_vec() });
                 } else if let Some(current) =
-                    rows.last_mut().filter(|current| current.key == row && u32::from(part) < parts)
+                    rows.last_mut().filter(|current| current.key == row && u32::from(part) < part_count)
                 {
-                    if u32::from(part) != next_part || count != parts {
+                    if u32::from(part) != next_part || count != part_count {
                         return Err(Malformed::Length.into());
                     }
                     next_part += 1;
@@ -171,7 +174,7 @@ impl GroupRows {
                 }
             }
         }
-        check_complete(next_part, parts)?;
+        check_complete(next_part, part_count)?;
         self.part_counts = part_counts;
         if !orphans.is_empty() {
             store.apply(orphans).await?;
@@ -181,8 +184,8 @@ impl GroupRows {
 }
 
 /// Checks that all parts of the previous row were read.
-fn check_complete(next_part: u32, parts: u32) -> Result<(), Malformed> {
-    if next_part == parts { Ok(()) } else { Err(Malformed::Length) }
+fn check_complete(next_part: u32, part_count: u32) -> Result<(), Malformed> {
+    if next_part == part_count { Ok(()) } else { Err(Malformed::Length) }
 }
 
 /// Returns the smallest key that is greater than `key`.
@@ -208,14 +211,14 @@ pub(crate) fn delete_live_block(group: GroupId, index: u64) -> Change {
 pub(crate) async fn live_blocks(store: &dyn Store, group: GroupId) -> Result<BTreeSet<u64>, GroupRowsError> {
     let (mut from, to) =
         (Key::LiveBlock(group, 0).encode(), next_key(&Key::LiveBlock(group, u64::MAX).encode()));
-    let mut found = BTreeSet::new();
+    let mut indexes = BTreeSet::new();
     loop {
-        let page = store.scan(from, to.clone(), STEP_BYTES).await?;
-        let Some((last, _)) = page.last() else { return Ok(found) };
+        let page = store.scan(from, to.clone(), BATCH_BYTES).await?;
+        let Some((last, _)) = page.last() else { return Ok(indexes) };
         from = next_key(last);
         for (key, value) in &page {
             unseal(value, VERSION)?;
-            found.insert(Key::index_of(key).ok_or(Malformed::Field)?);
+            indexes.insert(Key::index_of(key).ok_or(Malformed::Field)?);
         }
     }
 }
@@ -223,19 +226,19 @@ pub(crate) async fn live_blocks(store: &dyn Store, group: GroupId) -> Result<BTr
 /// Returns the groups that have at least one key in the store.
 pub(crate) async fn groups(store: &dyn Store) -> Result<Vec<GroupId>, GroupRowsError> {
     let (mut from, to) = Key::all_groups();
-    let mut found = Vec::new();
+    let mut groups = Vec::new();
     while let Some((key, _)) = store.scan(from, to.clone(), 1).await?.into_iter().next() {
         let group = Key::group_of(&key).ok_or(Malformed::Field)?;
-        found.push(group);
+        groups.push(group);
         from = Key::GroupEnd(group).encode();
     }
-    Ok(found)
+    Ok(groups)
 }
 
 /// Deletes all keys in `from..to`, in batches.
 pub(crate) async fn clear(store: &dyn Store, from: Vec<u8>, to: Vec<u8>) -> Result<(), StoreError> {
     loop {
-        let page: Vec<Pair> = store.scan(from.clone(), to.clone(), STEP_BYTES).await?;
+        let page: Vec<Pair> = store.scan(from.clone(), to.clone(), BATCH_BYTES).await?;
         if page.is_empty() {
             return Ok(());
         }
@@ -264,7 +267,7 @@ pub(crate) async fn write_rows(
     for row in rows {
         changes.extend(group_rows.row_changes(group, &row.key, Some(&row.value)));
         bytes += row.key.len() + row.value.len();
-        if bytes >= STEP_BYTES {
+        if bytes >= BATCH_BYTES {
             store.apply(std::mem::take(&mut changes)).await?;
             bytes = 0;
         }

@@ -1,4 +1,7 @@
 //! Startup: replays the log, then opens the row store and rebuilds it from the snapshots if it is unusable.
+//!
+//! A *live block* is the message payloads of an applied entry that the state machine still needs. The row store lists
+//! the live blocks, and the log holds their bytes. A group's *purge point* is the last entry that Raft has purged.
 
 use crate::departed_groups::{self, DepartedGroups};
 use crate::disk::Disk;
@@ -6,9 +9,9 @@ use crate::envelope::Malformed;
 use crate::error::{OpenError, StorageError, io};
 use crate::file::{self, remove_if_exists};
 use crate::group_rows::{self, GroupRows, GroupRowsError};
-use crate::log::{DAMAGED, Log, QueuedRecord, Replay, record::Kind, replay, salvage};
+use crate::log::{DAMAGED_MARKER, Log, QueuedRecord, Replay, record::Kind, replay, salvage};
 use crate::options::StorageOptions;
-use crate::shared::STORE_BROKEN;
+use crate::shared::STORE_BROKEN_MARKER;
 use crate::snapshot::{self, StoredSnapshot};
 use crate::storage::DiscardedEntries;
 use crate::store::{Change, Key, OpenStore, Store, StoreError};
@@ -17,7 +20,7 @@ use quorate_types::simulation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Minimum free disk space for rebuilding the row store. An empty store takes one 8 MiB segment, and its rows need
+/// Minimum free disk space for rebuilding the row store. An empty store takes one 8 MiB sled segment, and its rows need
 /// more.
 const REBUILD_BYTES_MIN: u64 = 16 << 20;
 
@@ -26,8 +29,9 @@ impl StoreContents {
     /// be applied again. This check is needed because sled mistakes some damage for the end of its own log, and then
     /// opens with old rows or none.
     fn covers_purged_entries(&self, log: &Replay, snapshots: &BTreeSet<GroupId>) -> bool {
-        let is_purged = |group: &GroupId| snapshots.contains(group) && !self.removed.contains(group);
-        log.groups().filter(is_purged).all(|group| {
+        let has_snapshot =
+            |group: &GroupId| snapshots.contains(group) && !self.removed_groups.contains(group);
+        log.groups().filter(has_snapshot).all(|group| {
             let applied = self.rows_by_group.get(&group).and_then(|(group_rows, _)| group_rows.applied);
             log.purged(group)
                 .is_none_or(|purged| applied.is_some_and(|applied| applied.index >= purged.index))
@@ -36,12 +40,12 @@ impl StoreContents {
 }
 
 /// The result of opening a data directory.
-pub(crate) struct Opened {
+pub(crate) struct OpenedStorage {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) rows_by_group: BTreeMap<GroupId, GroupRows>,
     /// Groups whose removal a power cut interrupted.
-    pub(crate) removed: Vec<GroupId>,
+    pub(crate) removed_groups: Vec<GroupId>,
     /// The retained state of groups that were removed.
     pub(crate) departed_groups: DepartedGroups,
 }
@@ -68,22 +72,23 @@ enum StoreCondition {
 #[derive(Default)]
 struct StoreContents {
     rows_by_group: BTreeMap<GroupId, (GroupRows, BTreeSet<u64>)>,
-    removed: Vec<GroupId>,
+    /// Groups whose removal a power cut interrupted.
+    removed_groups: Vec<GroupId>,
 }
 
 pub(crate) async fn open(
     disk: &Arc<dyn Disk>,
     opener: &dyn OpenStore,
     options: StorageOptions,
-) -> Result<Opened, OpenError> {
+) -> Result<OpenedStorage, OpenError> {
     snapshot::prepare(&**disk).await?;
     check_damage_marker(disk).await?;
     let departed_groups = departed_groups::read(&**disk).await?;
     let mut log = replay(disk, &options).await?;
-    let (store, rows) = open_rows(disk, opener, &log).await?;
-    remove_orphan_snapshots(&**disk, &log, &rows).await?;
-    for (group, (group_rows, live_blocks)) in &rows.rows_by_group {
-        if rows.removed.contains(group) {
+    let (store, contents) = open_rows(disk, opener, &log).await?;
+    remove_orphan_snapshots(&**disk, &log, &contents).await?;
+    for (group, (group_rows, live_blocks)) in &contents.rows_by_group {
+        if contents.removed_groups.contains(group) {
             continue;
         }
         if live_blocks.iter().any(|index| !log.contains(*group, *index)) {
@@ -92,7 +97,7 @@ pub(crate) async fn open(
         }
         log.set_live_blocks(*group, group_rows.applied, live_blocks);
     }
-    let unfinished_installs: Vec<GroupId> = rows
+    let unfinished_installs: Vec<GroupId> = contents
         .rows_by_group
         .iter()
         .filter(|(group, (group_rows, _))| {
@@ -104,44 +109,51 @@ pub(crate) async fn open(
     log.finish()?;
     let log = Log::start(Arc::clone(disk), options, log);
     for group in unfinished_installs {
-        if let Some((group_rows, live_blocks)) = rows.rows_by_group.get(&group) {
+        if let Some((group_rows, live_blocks)) = contents.rows_by_group.get(&group) {
             finish_install(&log, group, group_rows, live_blocks).await?;
         }
     }
     let rows_by_group =
-        rows.rows_by_group.into_iter().map(|(group, (group_rows, _))| (group, group_rows)).collect();
-    Ok(Opened { store, log, rows_by_group, removed: rows.removed, departed_groups })
+        contents.rows_by_group.into_iter().map(|(group, (group_rows, _))| (group, group_rows)).collect();
+    Ok(OpenedStorage { store, log, rows_by_group, removed_groups: contents.removed_groups, departed_groups })
 }
 
 /// Opens the readable part of a damaged data directory. Also returns the number of discarded log entries of each group.
 pub(crate) async fn open_salvaged(
     disk: &Arc<dyn Disk>,
     opener: &dyn OpenStore,
-) -> Result<(Opened, DiscardedEntries), OpenError> {
+) -> Result<(OpenedStorage, DiscardedEntries), OpenError> {
     snapshot::prepare(&**disk).await?;
     let mut log = salvage(&**disk).await?;
-    let (store, rows) = open_rows(disk, opener, &log).await?;
+    let (store, contents) = open_rows(disk, opener, &log).await?;
     // The next start of the node finishes the removal of these groups.
-    rows.removed.iter().for_each(|group| log.remove_group(*group));
-    let groups: BTreeSet<GroupId> = log.groups().chain(rows.rows_by_group.keys().copied()).collect();
+    contents.removed_groups.iter().for_each(|group| log.remove_group(*group));
+    let groups: BTreeSet<GroupId> = log.groups().chain(contents.rows_by_group.keys().copied()).collect();
     let (mut discarded, empty) = (BTreeMap::new(), Default::default());
     for group in groups {
-        let (group_rows, live_blocks) = rows.rows_by_group.get(&group).unwrap_or(&empty);
+        let (group_rows, live_blocks) = contents.rows_by_group.get(&group).unwrap_or(&empty);
         // A store that was rebuilt from a snapshot lists only blocks that exist in the log. The snapshot also lists the
         // missing ones.
-        let source =
-            snapshot::newest(&**disk, group).await?.filter(|found| Some(found.last) == group_rows.applied);
+        let base_snapshot = snapshot::newest(&**disk, group)
+            .await?
+            .filter(|snapshot| Some(snapshot.last) == group_rows.applied);
         let mut live_blocks = live_blocks.clone();
-        live_blocks.extend(source.into_iter().flat_map(|found| found.live));
+        live_blocks.extend(base_snapshot.into_iter().flat_map(|snapshot| snapshot.live_blocks));
         discarded.insert(group, log.keep_usable(group, group_rows.applied, &live_blocks));
         log.set_live_blocks(group, group_rows.applied, &live_blocks);
     }
     log.finish()?;
     let log = Log::start(Arc::clone(disk), StorageOptions::default(), log);
     let rows_by_group =
-        rows.rows_by_group.into_iter().map(|(group, (group_rows, _))| (group, group_rows)).collect();
+        contents.rows_by_group.into_iter().map(|(group, (group_rows, _))| (group, group_rows)).collect();
     Ok((
-        Opened { store, log, rows_by_group, removed: Vec::new(), departed_groups: DepartedGroups::new() },
+        OpenedStorage {
+            store,
+            log,
+            rows_by_group,
+            removed_groups: Vec::new(),
+            departed_groups: DepartedGroups::new(),
+        },
         discarded,
     ))
 }
@@ -153,7 +165,7 @@ async fn open_rows(
     log: &Replay,
 ) -> Result<(Arc<dyn Store>, StoreContents), OpenError> {
     match open_store(disk, opener, log).await? {
-        StoreCondition::Usable(store, rows) => Ok((store, rows)),
+        StoreCondition::Usable(store, contents) => Ok((store, contents)),
         StoreCondition::PartlyRebuilt(store) => rebuild(disk, store, log).await,
         StoreCondition::Unusable => {
             check_free_space(&**disk).await?;
@@ -166,8 +178,8 @@ async fn open_rows(
 
 /// Fails if an earlier run recorded damage. This is necessary because a replay does not read every byte of the log.
 async fn check_damage_marker(disk: &Arc<dyn Disk>) -> Result<(), OpenError> {
-    let damaged = |reason| StorageError::Corrupt { path: DAMAGED.to_owned(), offset: 0, reason };
-    match file::read_checked(&**disk, DAMAGED).await? {
+    let damaged = |reason| StorageError::Corrupt { path: DAMAGED_MARKER.to_owned(), offset: 0, reason };
+    match file::read_checked(&**disk, DAMAGED_MARKER).await? {
         None => Ok(()),
         Some(why) => {
             tracing::warn!(why = %String::from_utf8_lossy(&why), "the previous run found damage in the log");
@@ -182,11 +194,12 @@ async fn check_damage_marker(disk: &Arc<dyn Disk>) -> Result<(), OpenError> {
 async fn remove_orphan_snapshots(
     disk: &dyn Disk,
     log: &Replay,
-    rows: &StoreContents,
+    contents: &StoreContents,
 ) -> Result<(), StorageError> {
-    let known: BTreeSet<GroupId> = log.groups().chain(rows.rows_by_group.keys().copied()).collect();
+    let known_groups: BTreeSet<GroupId> =
+        log.groups().chain(contents.rows_by_group.keys().copied()).collect();
     for (group, _) in snapshot::list(disk).await? {
-        if !known.contains(&group) {
+        if !known_groups.contains(&group) {
             snapshot::remove(disk, group, None).await?;
         }
     }
@@ -205,9 +218,9 @@ async fn finish_install(
     simulation::reached("snapshot install finished after a restart");
     let live: Vec<u64> = live_blocks.iter().copied().collect();
     log.change(|state| {
-        let found = state.groups.entry(group).or_default();
-        let released = found.install(last, &live);
-        Ok(Some(QueuedRecord::with_metadata(Kind::Install, group, &found.metadata, released)))
+        let group_log = state.groups.entry(group).or_default();
+        let released = group_log.install(last, &live);
+        Ok(Some(QueuedRecord::with_metadata(Kind::Install, group, &group_log.metadata, released)))
     })
     .await
 }
@@ -218,8 +231,8 @@ async fn open_store(
     opener: &dyn OpenStore,
     log: &Replay,
 ) -> Result<StoreCondition, OpenError> {
-    let marked_broken = match file::read_checked(&**disk, STORE_BROKEN).await {
-        Ok(marked_broken) => marked_broken.is_some(),
+    let is_marked_broken = match file::read_checked(&**disk, STORE_BROKEN_MARKER).await {
+        Ok(is_marked_broken) => is_marked_broken.is_some(),
         Err(StorageError::Corrupt { .. }) => true,
         Err(error) => return Err(error.into()),
     };
@@ -237,16 +250,18 @@ async fn open_store(
             tracing::warn!("a rebuild of the row store was interrupted; restarting the rebuild");
             return Ok(StoreCondition::PartlyRebuilt(store));
         }
-        Ok(_) if marked_broken => tracing::warn!("the row store failed in the previous run; rebuilding it"),
+        Ok(_) if is_marked_broken => {
+            tracing::warn!("the row store failed in the previous run; rebuilding it")
+        }
         Ok(rebuild_state) => match load(&*store).await {
-            Ok(rows) if rebuild_state.is_some() && rows.covers_purged_entries(log, &snapshots) => {
-                return Ok(StoreCondition::Usable(store, rows));
+            Ok(contents) if rebuild_state.is_some() && contents.covers_purged_entries(log, &snapshots) => {
+                return Ok(StoreCondition::Usable(store, contents));
             }
-            Ok(rows) => {
-                let is_new = log.is_empty() && rows.rows_by_group.is_empty() && snapshots.is_empty();
+            Ok(contents) => {
+                let is_new = log.is_empty() && contents.rows_by_group.is_empty() && snapshots.is_empty();
                 if is_new {
                     write_rebuild_state(&*store, RebuildState::Done).await.map_err(StorageError::from)?;
-                    return Ok(StoreCondition::Usable(store, rows));
+                    return Ok(StoreCondition::Usable(store, contents));
                 }
                 tracing::warn!("the row store is incomplete; rebuilding it");
             }
@@ -270,28 +285,29 @@ async fn write_rebuild_state(store: &dyn Store, rebuild_state: RebuildState) -> 
 }
 
 async fn load(store: &dyn Store) -> Result<StoreContents, GroupRowsError> {
-    let mut rows = StoreContents::default();
+    let mut contents = StoreContents::default();
     for group in group_rows::groups(store).await? {
         if store.get(Key::Removed(group).encode()).await?.is_some() {
-            rows.removed.push(group);
+            contents.removed_groups.push(group);
             continue;
         }
         let mut group_rows = GroupRows::load(store, group).await?.unwrap_or_default();
         group_rows::clear_other_generations(store, group, &group_rows).await?;
         group_rows.preload(store, group).await?;
         let live_blocks = group_rows::live_blocks(store, group).await?;
-        rows.rows_by_group.insert(group, (group_rows, live_blocks));
+        contents.rows_by_group.insert(group, (group_rows, live_blocks));
     }
-    Ok(rows)
+    Ok(contents)
 }
 
 /// Fails if the disk has no space for a new row store. A full disk also makes an intact store fail, so the existing
 /// store is left in place until space is available.
 async fn check_free_space(disk: &dyn Disk) -> Result<(), OpenError> {
-    let free = disk.free_bytes().await.map_err(io("measuring", "the free space"))?;
-    if free < REBUILD_BYTES_MIN {
-        let text =
-            format!("{free} bytes are free, {REBUILD_BYTES_MIN} are needed: free disk space and restart");
+    let free_bytes = disk.free_bytes().await.map_err(io("measuring", "the free space"))?;
+    if free_bytes < REBUILD_BYTES_MIN {
+        let text = format!(
+            "{free_bytes} bytes are free, {REBUILD_BYTES_MIN} are needed: free disk space and restart"
+        );
         let full = std::io::Error::new(std::io::ErrorKind::StorageFull, text);
         return Err(io("rebuilding", "the row store")(full).into());
     }
@@ -308,42 +324,48 @@ async fn rebuild(
     write_rebuild_state(&*store, RebuildState::InProgress).await.map_err(StorageError::from)?;
     let (first, end) = Key::all_groups();
     group_rows::clear(&*store, first, end).await.map_err(StorageError::from)?;
-    let mut rows = StoreContents::default();
+    let mut contents = StoreContents::default();
     // A group that is not in the log was removed, even if its snapshot file still exists.
     let groups: BTreeSet<GroupId> = log.groups().collect();
     for group in groups {
-        let found = snapshot::newest(&**disk, group).await?;
-        let covered = found.as_ref().map(|found| found.last.index);
-        if log.purged(group).is_some_and(|purged| covered.is_none_or(|covered| covered < purged.index)) {
+        let stored_snapshot = snapshot::newest(&**disk, group).await?;
+        let snapshot_index = stored_snapshot.as_ref().map(|stored_snapshot| stored_snapshot.last.index);
+        if log
+            .purged(group)
+            .is_some_and(|purged| snapshot_index.is_none_or(|snapshot_index| snapshot_index < purged.index))
+        {
             let reason = "the row store is lost, and no snapshot covers the purged part of the log";
             return Err(OpenError::Incomplete { group, reason });
         }
-        if let Some(found) = found {
-            let filled = restore_group(&*store, group, found, log).await.map_err(StorageError::from)?;
-            rows.rows_by_group.insert(group, filled);
+        if let Some(stored_snapshot) = stored_snapshot {
+            let group_contents =
+                restore_group(&*store, group, stored_snapshot, log).await.map_err(StorageError::from)?;
+            contents.rows_by_group.insert(group, group_contents);
         }
     }
     write_rebuild_state(&*store, RebuildState::Done).await.map_err(StorageError::from)?;
-    remove_if_exists(&**disk, STORE_BROKEN).await?;
+    remove_if_exists(&**disk, STORE_BROKEN_MARKER).await?;
     disk.sync_dir("").await.map_err(io("syncing", "the data directory"))?;
-    Ok((store, rows))
+    Ok((store, contents))
 }
 
+/// Writes a group's snapshot to the store. Returns its checkpoint metadata and the indexes of its live blocks.
 async fn restore_group(
     store: &dyn Store,
     group: GroupId,
-    found: StoredSnapshot,
+    snapshot: StoredSnapshot,
     log: &Replay,
 ) -> Result<(GroupRows, BTreeSet<u64>), StoreError> {
     let mut group_rows = GroupRows::with_generation(1);
-    group_rows.applied = Some(found.last);
-    group_rows.meta = Some(found.meta);
+    group_rows.applied = Some(snapshot.last);
+    group_rows.meta = Some(snapshot.meta);
     // If the log ends before the snapshot, the install record was never written. `finish_install` writes it.
-    group_rows.installed = log.last(group).is_none_or(|last| last < found.last).then_some(found.last);
-    group_rows::write_rows(store, group, &mut group_rows, &found.rows).await?;
+    group_rows.installed = log.last(group).is_none_or(|last| last < snapshot.last).then_some(snapshot.last);
+    group_rows::write_rows(store, group, &mut group_rows, &snapshot.rows).await?;
     // A block that is missing from the log was dropped by an entry after the snapshot. That entry will be applied
     // again.
-    let live: BTreeSet<u64> = found.live.into_iter().filter(|index| log.contains(group, *index)).collect();
+    let live: BTreeSet<u64> =
+        snapshot.live_blocks.into_iter().filter(|index| log.contains(group, *index)).collect();
     let mut changes: Vec<Change> = live
         .iter()
         .map(|index| group_rows::put_live_block(group, *index, &crate::log::Slot::unknown()))

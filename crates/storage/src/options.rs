@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Sizes and intervals of the log. The defaults are for production; tests use smaller values.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
-    /// Length of a log segment. Default 64 MiB.
+    /// Length of a segment (one file of the log). Default 64 MiB.
     pub segment_bytes: u64,
     /// Size of the in-memory cache of the newest entries. Default 128 MiB.
     pub cache_bytes: u64,
@@ -17,7 +17,7 @@ pub struct StorageOptions {
     pub zero_ahead_bytes: u64,
     /// Pause between two verifications of the whole log. Default 1 hour.
     pub verify_every: Duration,
-    /// Number of retired segment files that are kept for reuse. Default 2. Further files are deleted.
+    /// Number of files of obsolete segments that are kept for reuse. Default 2. Further files are deleted.
     pub spare_segments: usize,
 }
 

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Mutex as AsyncMutex;
 
 /// A marker file that is written when the row store fails at run time. It makes the next start rebuild the store.
-pub(crate) const STORE_BROKEN: &str = "store.broken";
+pub(crate) const STORE_BROKEN_MARKER: &str = "store.broken";
 
 /// A group's [`GroupRows`]. The lock is held for the whole of a checkpoint, snapshot, install or removal.
 pub(crate) type SharedGroupRows = Arc<AsyncMutex<GroupRows>>;
@@ -47,12 +47,12 @@ impl Shared {
         change: impl FnOnce(&mut DepartedGroups),
     ) -> Result<(), StorageError> {
         let _guard = self.departed_groups_update.lock().await;
-        let before = self.departed_groups().clone();
-        let mut after = before.clone();
-        change(&mut after);
-        if after != before {
-            departed_groups::write(&*self.disk, &after).await?;
-            *self.departed_groups() = after;
+        let old_groups = self.departed_groups().clone();
+        let mut new_groups = old_groups.clone();
+        change(&mut new_groups);
+        if new_groups != old_groups {
+            departed_groups::write(&*self.disk, &new_groups).await?;
+            *self.departed_groups() = new_groups;
         }
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Shared {
     pub(crate) async fn stop_if_fatal<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         let error = match result {
             // A call that arrives after `Storage::close` does not mean that the store is damaged.
-            Err(StorageError::Store(StoreError::Closed)) if self.log.lock().closed => {
+            Err(StorageError::Store(StoreError::Closed)) if self.log.lock().is_closed => {
                 return Err(StorageError::Closed);
             }
             Err(error) if !error.is_refusal() => error,
@@ -80,7 +80,8 @@ impl Shared {
             return Err(error);
         }
         if matches!(error, StorageError::Store(_) | StorageError::Rows { .. }) {
-            let marker = file::replace_checked(&*self.disk, STORE_BROKEN, error.to_string().as_bytes()).await;
+            let marker =
+                file::replace_checked(&*self.disk, STORE_BROKEN_MARKER, error.to_string().as_bytes()).await;
             if let Err(error) = marker {
                 tracing::warn!(%error, "could not record the failure of the row store");
             }

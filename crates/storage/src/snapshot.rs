@@ -1,4 +1,5 @@
-//! Snapshot files. A snapshot holds all rows of a group as of one log entry, and the list of its live blocks.
+//! Snapshot files. A snapshot holds all rows of a group as of one log entry, and the list of its *live blocks*: the
+//! entries whose message payloads the state machine still needs.
 //!
 //! A file is a sequence of length-prefixed *frames*, each with its own checksum. It is written under a temporary name
 //! and renamed when it is durable.
@@ -38,7 +39,7 @@ pub struct StoredSnapshot {
     /// All rows, in the order in which they were written.
     pub rows: Vec<Row>,
     /// The indexes of the entries whose blocks were live when the snapshot was taken.
-    pub live: Vec<u64>,
+    pub live_blocks: Vec<u64>,
 }
 
 // The kinds of frames. These numbers are part of the on-disk format.
@@ -60,9 +61,9 @@ fn parse(name: &str) -> Option<(GroupId, LogId)> {
 /// Lists the snapshot files, sorted by group and then from oldest to newest.
 pub(crate) async fn list(disk: &dyn Disk) -> Result<Vec<(GroupId, LogId)>, StorageError> {
     let names = disk.list(DIR).await.map_err(io("listing", DIR))?;
-    let mut found: Vec<_> = names.iter().filter_map(|name| parse(name)).collect();
-    found.sort_by_key(|(group, last)| (*group, last.index, last.term));
-    Ok(found)
+    let mut snapshots: Vec<_> = names.iter().filter_map(|name| parse(name)).collect();
+    snapshots.sort_by_key(|(group, last)| (*group, last.index, last.term));
+    Ok(snapshots)
 }
 
 /// Appends frames to a temporary snapshot file.
@@ -97,10 +98,10 @@ pub(crate) async fn write(
     snapshot: &StoredSnapshot,
 ) -> Result<(), StorageError> {
     let path = path(group, snapshot.last);
-    let new = format!("{path}.tmp");
-    let file = disk.open(&new, true).await.map_err(io("creating", &new))?;
-    file.truncate(0).await.map_err(io("emptying", &new))?;
-    let mut frames = FrameWriter { file, path: new.clone(), offset: 0, buffer: BytesMut::new() };
+    let temp_path = format!("{path}.tmp");
+    let file = disk.open(&temp_path, true).await.map_err(io("creating", &temp_path))?;
+    file.truncate(0).await.map_err(io("emptying", &temp_path))?;
+    let mut frames = FrameWriter { file, path: temp_path.clone(), offset: 0, buffer: BytesMut::new() };
     let head =
         Encoder::new(VERSION).u8(HEAD).u64(group.get()).log_id(Some(snapshot.last)).bytes(&snapshot.meta);
     frames.put(head).await?;
@@ -114,15 +115,15 @@ pub(crate) async fn write(
         }
     }
     frames.put(frame).await?;
-    for part in snapshot.live.chunks(FRAME_BYTES / 8) {
+    for part in snapshot.live_blocks.chunks(FRAME_BYTES / 8) {
         let frame = part.iter().fold(Encoder::new(VERSION).u8(LIVE), |frame, index| frame.u64(*index));
         frames.put(frame).await?;
     }
-    let (rows, live) = (snapshot.rows.len() as u64, snapshot.live.len() as u64);
+    let (rows, live) = (snapshot.rows.len() as u64, snapshot.live_blocks.len() as u64);
     frames.put(Encoder::new(VERSION).u8(END).u64(rows).u64(live)).await?;
     frames.flush().await?;
-    frames.file.sync().await.map_err(io("syncing", &new))?;
-    disk.rename(&new, &path).await.map_err(io("renaming", &new))?;
+    frames.file.sync().await.map_err(io("syncing", &temp_path))?;
+    disk.rename(&temp_path, &path).await.map_err(io("renaming", &temp_path))?;
     disk.sync_dir(DIR).await.map_err(io("syncing", DIR))
 }
 
@@ -131,54 +132,56 @@ async fn read(disk: &dyn Disk, group: GroupId, last: LogId) -> Result<StoredSnap
     let path = path(group, last);
     let file = disk.open(&path, false).await.map_err(io("opening", &path))?;
     let len = file.size().await.map_err(io("measuring", &path))?;
-    let mut found = StoredSnapshot { last, meta: Vec::new(), rows: Vec::new(), live: Vec::new() };
+    let mut snapshot = StoredSnapshot { last, meta: Vec::new(), rows: Vec::new(), live_blocks: Vec::new() };
     let (mut offset, mut has_end, mut has_head) = (0, false, false);
     while offset < len {
         let corrupt = |reason| StorageError::Corrupt { path: path.clone(), offset, reason };
-        let head = unreadable::read(&*file, offset, 4).await.map_err(io("reading", &path))?;
-        let size = head
+        let length_prefix = unreadable::read(&*file, offset, 4).await.map_err(io("reading", &path))?;
+        let frame_len = length_prefix
             .first_chunk()
             .map(|bytes| u32::from_le_bytes(*bytes))
             .ok_or_else(|| corrupt(Malformed::Length))?;
-        if has_end || u64::from(size) > len - offset - 4 {
+        if has_end || u64::from(frame_len) > len - offset - 4 {
             return Err(corrupt(Malformed::Length));
         }
-        let frame = unreadable::read(&*file, offset + 4, size as usize).await;
+        let frame = unreadable::read(&*file, offset + 4, frame_len as usize).await;
         let frame = frame.map_err(io("reading", &path))?;
-        match decode_frame(&mut found, group, &frame).map_err(corrupt)? {
+        match decode_frame(&mut snapshot, group, &frame).map_err(corrupt)? {
             HEAD => has_head = true,
             END => has_end = true,
             _ => {}
         }
-        offset += 4 + u64::from(size);
+        offset += 4 + u64::from(frame_len);
     }
     let reason = Malformed::Length;
-    if has_head && has_end { Ok(found) } else { Err(StorageError::Corrupt { path, offset, reason }) }
+    if has_head && has_end { Ok(snapshot) } else { Err(StorageError::Corrupt { path, offset, reason }) }
 }
 
 /// Adds the content of a frame to the snapshot and returns the kind of the frame.
-fn decode_frame(found: &mut StoredSnapshot, group: GroupId, frame: &Bytes) -> Result<u8, Malformed> {
+fn decode_frame(snapshot: &mut StoredSnapshot, group: GroupId, frame: &Bytes) -> Result<u8, Malformed> {
     let mut fields = unseal(frame, VERSION)?;
     let kind = fields.u8()?;
     match kind {
         HEAD => {
-            if fields.u64()? != group.get() || fields.log_id()? != Some(found.last) {
+            if fields.u64()? != group.get() || fields.log_id()? != Some(snapshot.last) {
                 return Err(Malformed::Field);
             }
-            found.meta = fields.bytes()?.to_vec();
+            snapshot.meta = fields.bytes()?.to_vec();
         }
         ROWS => {
             while !fields.is_empty() {
-                found.rows.push(Row { key: fields.bytes()?.to_vec(), value: fields.bytes()?.to_vec() });
+                snapshot.rows.push(Row { key: fields.bytes()?.to_vec(), value: fields.bytes()?.to_vec() });
             }
         }
         LIVE => {
             while !fields.is_empty() {
-                found.live.push(fields.u64()?);
+                snapshot.live_blocks.push(fields.u64()?);
             }
         }
         END => {
-            if (fields.u64()?, fields.u64()?) != (found.rows.len() as u64, found.live.len() as u64) {
+            if (fields.u64()?, fields.u64()?)
+                != (snapshot.rows.len() as u64, snapshot.live_blocks.len() as u64)
+            {
                 return Err(Malformed::Length);
             }
         }
@@ -190,9 +193,9 @@ fn decode_frame(found: &mut StoredSnapshot, group: GroupId, frame: &Bytes) -> Re
 
 /// Returns the newest snapshot of a group whose file is intact.
 pub(crate) async fn newest(disk: &dyn Disk, group: GroupId) -> Result<Option<StoredSnapshot>, StorageError> {
-    for (_, last) in list(disk).await?.into_iter().rev().filter(|(of, _)| *of == group) {
+    for (_, last) in list(disk).await?.into_iter().rev().filter(|(owner, _)| *owner == group) {
         match read(disk, group, last).await {
-            Ok(found) => return Ok(Some(found)),
+            Ok(snapshot) => return Ok(Some(snapshot)),
             Err(StorageError::Corrupt { path, reason, .. }) => {
                 tracing::warn!(path, %reason, "skipping a damaged snapshot file");
             }
@@ -204,15 +207,15 @@ pub(crate) async fn newest(disk: &dyn Disk, group: GroupId) -> Result<Option<Sto
 
 /// Deletes a group's snapshots that are older than `keep`, or all of them if `keep` is `None`.
 pub(crate) async fn remove(disk: &dyn Disk, group: GroupId, keep: Option<LogId>) -> Result<(), StorageError> {
-    let mut removed = false;
-    for (_, last) in list(disk).await?.into_iter().filter(|(of, _)| *of == group) {
-        let older = keep.is_none_or(|keep| (last.index, last.term) < (keep.index, keep.term));
-        if older {
+    let mut has_removed = false;
+    for (_, last) in list(disk).await?.into_iter().filter(|(owner, _)| *owner == group) {
+        let is_older = keep.is_none_or(|keep| (last.index, last.term) < (keep.index, keep.term));
+        if is_older {
             remove_if_exists(disk, &path(group, last)).await?;
-            removed = true;
+            has_removed = true;
         }
     }
-    if removed { disk.sync_dir(DIR).await.map_err(io("syncing", DIR)) } else { Ok(()) }
+    if has_removed { disk.sync_dir(DIR).await.map_err(io("syncing", DIR)) } else { Ok(()) }
 }
 
 /// Creates the snapshot directory and deletes the temporary files of interrupted writes.
@@ -236,7 +239,12 @@ mod tests {
     fn snapshot(index: u64) -> StoredSnapshot {
         let row = |n: u64| Row { key: n.to_be_bytes().to_vec(), value: vec![7; 1000] };
         let last = LogId { term: 2, index };
-        StoredSnapshot { last, meta: b"meta".to_vec(), rows: (0..700).map(row).collect(), live: vec![3, 9] }
+        StoredSnapshot {
+            last,
+            meta: b"meta".to_vec(),
+            rows: (0..700).map(row).collect(),
+            live_blocks: vec![3, 9],
+        }
     }
 
     #[tokio::test]

@@ -18,7 +18,7 @@ pub struct StorageStats {
     pub live_bytes: u64,
     /// Number of segments in use.
     pub segments: u64,
-    /// Number of retired segment files that are kept for reuse.
+    /// Number of files of obsolete segments that are kept for reuse.
     pub spare_segments: u64,
     /// Bytes of entries in the in-memory cache.
     pub cache_bytes: u64,
@@ -34,7 +34,7 @@ pub struct StorageStats {
     pub sync_buckets: [u64; 13],
     /// Bytes written to the log.
     pub written_bytes: u64,
-    /// The part of `written_bytes` that was relocated from old segments.
+    /// The part of `written_bytes` that was copied from old segments to free them.
     pub relocated_bytes: u64,
     /// Number of segments that were deleted or turned into spares.
     pub retired_segments: u64,
@@ -51,46 +51,46 @@ pub(crate) struct Counters {
     syncs: AtomicU64,
     sync_us: AtomicU64,
     /// The start time of the group commit in progress.
-    syncing: Mutex<Option<Instant>>,
+    sync_start: Mutex<Option<Instant>>,
     buckets: [AtomicU64; 13],
-    pub(crate) written: AtomicU64,
-    pub(crate) relocated: AtomicU64,
-    pub(crate) retired: AtomicU64,
-    pub(crate) verified: AtomicU64,
-    pub(crate) repaired: AtomicU64,
+    pub(crate) written_bytes: AtomicU64,
+    pub(crate) relocated_bytes: AtomicU64,
+    pub(crate) retired_segments: AtomicU64,
+    pub(crate) verified_bytes: AtomicU64,
+    pub(crate) repaired_entries: AtomicU64,
 }
 
 impl Counters {
     pub(crate) fn begin_sync(&self, now: Instant) {
-        *self.syncing.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
+        *self.sync_start.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
     }
 
-    pub(crate) fn finish_sync(&self, took: Duration, bytes: u64) {
-        *self.syncing.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        let us = micros(took);
+    pub(crate) fn finish_sync(&self, duration: Duration, bytes: u64) {
+        *self.sync_start.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        let us = micros(duration);
         let bucket = SYNC_BUCKETS_US.iter().position(|bound| us <= *bound).unwrap_or(SYNC_BUCKETS_US.len());
         if let Some(bucket) = self.buckets.get(bucket) {
             bucket.fetch_add(1, Ordering::Relaxed);
         }
         self.syncs.fetch_add(1, Ordering::Relaxed);
         self.sync_us.fetch_add(us, Ordering::Relaxed);
-        self.written.fetch_add(bytes, Ordering::Relaxed);
+        self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Returns `stats` with the current values of the counters filled in.
     pub(crate) fn read(&self, stats: StorageStats) -> StorageStats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let syncing = *self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let sync_start = *self.sync_start.lock().unwrap_or_else(PoisonError::into_inner);
         StorageStats {
-            syncing_us: syncing.map_or(0, |began| micros(began.elapsed())),
+            syncing_us: sync_start.map_or(0, |began| micros(began.elapsed())),
             syncs: load(&self.syncs),
             sync_us: load(&self.sync_us),
             sync_buckets: std::array::from_fn(|at| self.buckets.get(at).map_or(0, load)),
-            written_bytes: load(&self.written),
-            relocated_bytes: load(&self.relocated),
-            retired_segments: load(&self.retired),
-            verified_bytes: load(&self.verified),
-            repaired_entries: load(&self.repaired),
+            written_bytes: load(&self.written_bytes),
+            relocated_bytes: load(&self.relocated_bytes),
+            retired_segments: load(&self.retired_segments),
+            verified_bytes: load(&self.verified_bytes),
+            repaired_entries: load(&self.repaired_entries),
             ..stats
         }
     }

@@ -6,7 +6,7 @@ use crate::error::{OpenError, StorageError, io};
 use crate::group_rows::{self, GroupRows};
 use crate::group_storage::GroupStorage;
 use crate::log::{DamagedEntry, FoundEntry, Log, QueuedRecord, record::Kind};
-use crate::open::{self, Opened};
+use crate::open::{self, OpenedStorage};
 use crate::options::StorageOptions;
 use crate::shared::Shared;
 use crate::snapshot;
@@ -53,9 +53,9 @@ impl Storage {
     /// recover a cluster, because votes and confirmed entries may be lost.
     ///
     /// Each group's log begins after its checkpoint and ends before the first missing entry. The second return value is
-    /// the number of discarded entries of each group. [`Log::damaged`] reports missing blocks. The caller must not
-    /// append or replace anything before calling [`Storage::accept_salvage`]. Until that call, a later start still
-    /// finds the original damage.
+    /// the number of discarded entries of each group. [`Log::damaged`] reports missing blocks (payloads of applied
+    /// entries that are still needed). The caller must not append or replace anything before calling
+    /// [`Storage::accept_salvage`]. Until that call, a later start still finds the original damage.
     ///
     /// # Errors
     /// [`OpenError`] when the disk fails, or when the row store and the snapshot of any group are both lost.
@@ -69,8 +69,8 @@ impl Storage {
         })
     }
 
-    /// Accepts the data loss of [`Storage::salvage`] and discards the votes of departed groups. Durable on return. The
-    /// directory can be opened normally once every missing block has been replaced.
+    /// Accepts the data loss of [`Storage::salvage`] and discards the votes of groups that were removed from this node.
+    /// Durable on return. The directory can be opened normally once every missing block has been replaced.
     ///
     /// # Errors
     /// Fails if a disk operation fails.
@@ -87,7 +87,11 @@ impl Storage {
         Ok(self.shared.store.apply(changes).await?)
     }
 
-    async fn new(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>, opened: Opened) -> Result<Self, OpenError> {
+    async fn new(
+        disk: Arc<dyn Disk>,
+        store: Arc<dyn OpenStore>,
+        opened: OpenedStorage,
+    ) -> Result<Self, OpenError> {
         let share = |(group, group_rows)| (group, Arc::new(AsyncMutex::new(group_rows)));
         let rows_by_group = opened.rows_by_group.into_iter().map(share).collect();
         let shared = Shared {
@@ -100,7 +104,7 @@ impl Storage {
             departed_groups_update: AsyncMutex::default(),
         };
         let storage = Self { shared: Arc::new(shared) };
-        for group in opened.removed {
+        for group in opened.removed_groups {
             storage.remove_group(group).await?;
         }
         Ok(storage)
@@ -152,7 +156,7 @@ impl Storage {
         group_rows::clear(store, Key::GroupStart(id).encode(), Key::Removed(id).encode()).await?;
         store.apply(vec![(Key::Removed(id).encode(), None)]).await?;
         *group_rows = GroupRows::default();
-        group_rows.removed = true;
+        group_rows.is_removed = true;
         self.shared.rows_by_group().remove(&id);
         Ok(())
     }
@@ -165,8 +169,8 @@ impl Storage {
         else {
             return Ok(());
         };
-        let change = |all: &mut DepartedGroups| {
-            let departed = all.entry(id).or_default();
+        let change = |groups: &mut DepartedGroups| {
+            let departed = groups.entry(id).or_default();
             departed.vote = metadata.vote.or_else(|| departed.vote.take());
             departed.last = departed.last.max(metadata.last);
         };
@@ -182,9 +186,9 @@ impl Storage {
         &self,
         is_deleted: impl Fn(GroupId) -> bool,
     ) -> Result<(), StorageError> {
-        let updated =
-            self.shared.update_departed_groups(|all| all.retain(|group, _| !is_deleted(*group))).await;
-        self.shared.stop_if_fatal(updated).await
+        let result =
+            self.shared.update_departed_groups(|groups| groups.retain(|group, _| !is_deleted(*group))).await;
+        self.shared.stop_if_fatal(result).await
     }
 
     /// Returns the log of all groups, to list and repair its damaged entries.
@@ -199,10 +203,10 @@ impl Storage {
     /// # Errors
     /// All errors are fatal.
     pub async fn find(&self, entry: &DamagedEntry) -> Result<FoundEntry, StorageError> {
-        let found = self.shared.log.find(entry).await?;
+        let lookup = self.shared.log.find(entry).await?;
         // A replica that was on this disk before may have had the entry.
         let had_entry = self.shared.catch_up_target(entry.group).is_some_and(|last| last >= entry.id);
-        Ok(if found == FoundEntry::Absent && had_entry { FoundEntry::Damaged } else { found })
+        Ok(if lookup == FoundEntry::Absent && had_entry { FoundEntry::Damaged } else { lookup })
     }
 
     /// Returns the number of unusable row stores that were moved aside and have not been deleted yet.

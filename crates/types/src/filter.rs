@@ -98,8 +98,8 @@ impl Filter {
     /// [`FilterError`] when it is too long, has control characters, or has a wildcard inside a word.
     pub fn parse(filter: &str) -> Result<Self, FilterError> {
         check("filter", filter)?;
-        let mixed = filter.split('.').find(|w| w.len() > 1 && w.contains(['*', '#']));
-        match mixed {
+        let partial_wildcard = filter.split('.').find(|w| w.len() > 1 && w.contains(['*', '#']));
+        match partial_wildcard {
             Some(word) => {
                 Err(FilterError::PartialWildcard { filter: filter.to_owned(), word: word.to_owned() })
             }
@@ -126,22 +126,26 @@ impl Filter {
     #[must_use]
     pub fn matches(&self, subject: &str) -> bool {
         let (filter, subject) = (Words::new(&self.0), Words::new(subject));
-        let (mut f, mut s) = (filter, subject);
-        let mut retry: Option<(Words<'_>, Words<'_>)> = None;
+        let (mut filter_words, mut subject_words) = (filter, subject);
+        let mut backtrack: Option<(Words<'_>, Words<'_>)> = None;
         loop {
-            match (f.first(), s.first()) {
+            match (filter_words.first(), subject_words.first()) {
                 (Some("#"), _) => {
-                    f = f.rest();
-                    retry = Some((f, s));
+                    filter_words = filter_words.rest();
+                    backtrack = Some((filter_words, subject_words));
                 }
-                (Some("*"), Some(_)) => (f, s) = (f.rest(), s.rest()),
-                (Some(a), Some(b)) if a == b => (f, s) = (f.rest(), s.rest()),
+                (Some("*"), Some(_)) => {
+                    (filter_words, subject_words) = (filter_words.rest(), subject_words.rest())
+                }
+                (Some(a), Some(b)) if a == b => {
+                    (filter_words, subject_words) = (filter_words.rest(), subject_words.rest())
+                }
                 (None, None) => return true,
-                _ => match retry {
-                    Some((after, from)) if from.first().is_some() => {
-                        s = from.rest();
-                        f = after;
-                        retry = Some((after, s));
+                _ => match backtrack {
+                    Some((after_hash, hash_end)) if hash_end.first().is_some() => {
+                        subject_words = hash_end.rest();
+                        filter_words = after_hash;
+                        backtrack = Some((after_hash, subject_words));
                     }
                     _ => return false,
                 },

@@ -10,35 +10,35 @@ use std::fmt::{Debug, Display};
 /// Asserts that a text that parses is displayed as the same text.
 fn assert_round_trip<T: Display + Debug, E>(
     text: &str,
-    seen: &InputStats,
+    stats: &InputStats,
     parse: impl Fn(&str) -> Result<T, E>,
 ) {
     let read = parse(text);
     if let Ok(read) = &read {
         assert_eq!(read.to_string(), text);
-        seen.count_valid();
+        stats.count_valid();
     }
-    seen.count_damaged(read.is_ok());
+    stats.count_damaged(read.is_ok());
 }
 
 #[test]
 fn fuzz_names() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let mut bytes = source.text().repeat(1 + source.below(60)).into_bytes();
-        if source.flip() {
+        if source.boolean() {
             source.damage(&mut bytes);
         }
         let text = &String::from_utf8_lossy(&bytes);
         match source.byte() % 9 {
-            0 => assert_round_trip(text, seen, NamespaceName::parse),
-            1 => assert_round_trip(text, seen, TopicName::parse),
-            2 => assert_round_trip(text, seen, SubscriptionName::parse),
-            3 => assert_round_trip(text, seen, MarkName::parse),
-            4 => assert_round_trip(text, seen, ProducerName::parse),
-            5 => assert_round_trip(text, seen, RoleName::parse),
-            6 => assert_round_trip(text, seen, UserName::parse),
-            7 => assert_round_trip(text, seen, Subject::parse),
-            _ => assert_round_trip(text, seen, Filter::parse),
+            0 => assert_round_trip(text, stats, NamespaceName::parse),
+            1 => assert_round_trip(text, stats, TopicName::parse),
+            2 => assert_round_trip(text, stats, SubscriptionName::parse),
+            3 => assert_round_trip(text, stats, MarkName::parse),
+            4 => assert_round_trip(text, stats, ProducerName::parse),
+            5 => assert_round_trip(text, stats, RoleName::parse),
+            6 => assert_round_trip(text, stats, UserName::parse),
+            7 => assert_round_trip(text, stats, Subject::parse),
+            _ => assert_round_trip(text, stats, Filter::parse),
         }
         let (reason, permission) = (Reason::from_code(text), Permission::from_text(text));
         assert!(reason.is_none_or(|reason| reason.code() == text));
@@ -49,16 +49,16 @@ fn fuzz_names() {
 
 #[test]
 fn fuzz_cluster_id() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let id = ClusterId::new(source.any().unwrap());
-        seen.count_valid();
+        stats.count_valid();
         let text = id.to_string();
         assert_eq!(ClusterId::parse(&text), Some(id));
         let mut bytes = text.into_bytes();
         source.damage(&mut bytes);
         let text = String::from_utf8_lossy(&bytes);
         let read = ClusterId::parse(&text);
-        seen.count_damaged(read.is_some());
+        stats.count_damaged(read.is_some());
         assert!(read.is_none_or(|id| id.to_string() == text.to_lowercase()));
     });
 }
@@ -66,7 +66,7 @@ fn fuzz_cluster_id() {
 /// A valid selector does not panic on any subject or headers.
 #[test]
 fn fuzz_selector() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let words = ["a", "b", "*", "#", "", "a*"];
         let joined = |source: &mut Source<'_>| {
             let words: Vec<&str> =
@@ -75,9 +75,9 @@ fn fuzz_selector() {
         };
         let (filter, subject) = (joined(source), joined(source));
         let filter = Filter::parse(&filter);
-        seen.count_damaged(filter.is_ok());
+        stats.count_damaged(filter.is_ok());
         let Ok(filter) = filter else { return };
-        seen.count_valid();
+        stats.count_valid();
         assert!(filter.matches(&subject) || !filter.matches_all());
         let pairs =
             (0..source.below(20)).map(|_| (source.text(), source.bytes(3).into())).collect::<Vec<_>>();
@@ -89,15 +89,15 @@ fn fuzz_selector() {
 
 #[test]
 fn fuzz_traceparent() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let parent =
-            TraceParent::new_root([source.number(), source.number()], source.number(), source.flip());
-        seen.count_valid();
+            TraceParent::new_root([source.number(), source.number()], source.number(), source.boolean());
+        stats.count_valid();
         let mut bytes = parent.to_string().into_bytes();
         assert_eq!(TraceParent::parse(&bytes), Ok(parent));
         source.damage(&mut bytes);
         let read = TraceParent::parse(&bytes);
-        seen.count_damaged(read.is_ok());
+        stats.count_damaged(read.is_ok());
         if let Ok(read) = read {
             assert_eq!(TraceParent::parse(read.to_string().as_bytes()), Ok(read));
         }

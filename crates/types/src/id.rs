@@ -74,7 +74,7 @@ impl GroupId {
 }
 
 impl SessionId {
-    /// Means that the client gave no session. The gateway then uses its own.
+    /// Means that the client gave no session. The node that received the request then uses its own.
     pub const NONE: Self = Self(0);
 }
 
@@ -93,8 +93,8 @@ impl ClusterId {
     /// Parses 32 hex digits. Returns `None` for any other text.
     #[must_use]
     pub fn parse(hex: &str) -> Option<Self> {
-        let digits = hex.len() == 32 && hex.bytes().all(|b| b.is_ascii_hexdigit());
-        digits.then(|| u128::from_str_radix(hex, 16).ok().map(Self)).flatten()
+        let is_hex = hex.len() == 32 && hex.bytes().all(|b| b.is_ascii_hexdigit());
+        is_hex.then(|| u128::from_str_radix(hex, 16).ok().map(Self)).flatten()
     }
 }
 

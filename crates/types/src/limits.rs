@@ -18,7 +18,7 @@ pub struct Limits {
     /// Maximum bindings of a subscription. Also limits the forwarding bindings from one topic, and those to one topic.
     /// Default 1,000.
     pub bindings_max: u32,
-    /// Maximum marks of a subscription. Default 100.
+    /// Maximum marks (saved points to seek to) of a subscription. Default 100.
     pub marks_max: u32,
     /// Maximum topics to which a message can be forwarded, directly or indirectly. Default 64, because the message is
     /// stored in each of them.
@@ -27,7 +27,7 @@ pub struct Limits {
     /// bytes of memory.
     pub message_ids_max: u32,
     /// Maximum keys of a compacted topic. Default 1,000,000. Each takes about 100 bytes of memory, or up to 150 if its
-    /// newest message is alone in its block.
+    /// newest message is the topic's only one in its log entry.
     pub keys_max: u32,
     /// Maximum consumers attached to a subscription. Default 1,000.
     pub consumers_max: u32,
@@ -55,14 +55,14 @@ pub struct Limits {
     /// that needs more is refused. Once the operations of a log entry have used this many steps in total, the entry's
     /// remaining operations are not applied.
     pub steps_max: u32,
-    /// Maximum state transitions that ticks, purges and deletes make in one log entry. Later entries continue the
+    /// Maximum state transitions that timers, purges and deletes make in one log entry. Later entries continue the
     /// remaining work. Default 10,000.
     pub transitions_max: u32,
 }
 
 impl Limits {
     /// Maximum delay before the redelivery after a failed attempt: 7 days. It is limited because a delayed message
-    /// keeps its block on disk.
+    /// keeps the payloads of its log entry on disk.
     pub const NACK_DELAY_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 }
 

@@ -104,12 +104,12 @@ fn interleave(
     parts: &mut impl Extend<Bytes>,
 ) {
     let mut from = 0;
-    for (at, shared) in shared {
-        if from < at {
-            parts.extend(Some(inline.slice(from..at)));
+    for (offset, shared) in shared {
+        if from < offset {
+            parts.extend(Some(inline.slice(from..offset)));
         }
         parts.extend(Some(shared));
-        from = at;
+        from = offset;
     }
     if from < inline.len() {
         parts.extend(Some(inline.slice(from..)));

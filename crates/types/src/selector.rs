@@ -27,7 +27,8 @@ impl Selector {
     /// Returns whether a message with this subject and these headers matches.
     #[must_use]
     pub fn matches<'a>(&self, subject: &str, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> bool {
-        self.filter.matches(subject) && self.headers.as_ref().is_none_or(|wanted| wanted.matches(headers))
+        self.filter.matches(subject)
+            && self.headers.as_ref().is_none_or(|condition| condition.matches(headers))
     }
 }
 
@@ -129,16 +130,18 @@ impl HeaderMatch {
     /// Returns whether the headers satisfy the condition. If a name occurs several times, any of its values can match.
     fn matches<'a>(&self, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> bool {
         // A bit for each pair that was found.
-        let (mut found, all) = (0u32, (1u32 << self.pairs.len()) - 1);
+        let (mut matched_bits, all_bits) = (0u32, (1u32 << self.pairs.len()) - 1);
         for (name, value) in headers {
             let pairs = (0..).zip(&self.pairs);
-            for (bit, _) in pairs.filter(|(_, (wanted, with))| wanted == name && with == value) {
-                found |= 1 << bit;
+            for (bit, _) in
+                pairs.filter(|(_, (pair_name, pair_value))| pair_name == name && pair_value == value)
+            {
+                matched_bits |= 1 << bit;
             }
         }
         match self.rule {
-            MatchRule::All => found == all,
-            MatchRule::Any => found != 0,
+            MatchRule::All => matched_bits == all_bits,
+            MatchRule::Any => matched_bits != 0,
         }
     }
 }

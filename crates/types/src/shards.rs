@@ -60,8 +60,8 @@ impl Shards {
 
     /// Returns the shard for the low 64 bits of an XXH3-128 hash.
     #[must_use]
-    pub fn shard_for_hash(self, low: u64) -> u32 {
-        u32::try_from(low % u64::from(self.0)).unwrap_or_default()
+    pub fn shard_for_hash(self, hash: u64) -> u32 {
+        u32::try_from(hash % u64::from(self.0)).unwrap_or_default()
     }
 
     /// Returns the home shard of a topic, which stores all of its messages unless the topic is spread by key.

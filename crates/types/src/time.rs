@@ -22,10 +22,10 @@ impl Millis {
         self.0
     }
 
-    /// Returns this time plus `by`, saturating on overflow.
+    /// Returns this time plus `duration`, saturating on overflow.
     #[must_use]
-    pub fn after(self, by: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX)))
+    pub fn after(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
     }
 }
 
@@ -35,8 +35,8 @@ impl fmt::Display for Millis {
     }
 }
 
-/// The wall clock. Production reads the system's; the simulator reads a simulated one with jumps and drift.
-/// Monotonic time is tokio's everywhere.
+/// The wall clock. Production reads the system clock; the simulator supplies one with jumps and drift. For monotonic
+/// time, all code uses tokio's clock.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the current time. It may jump in either direction, so do not use it for timeouts.
     fn now(&self) -> Millis;

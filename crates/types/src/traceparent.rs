@@ -57,18 +57,18 @@ impl TraceParent {
     /// # Errors
     /// [`TraceParentError`] if the value is malformed or an id is 0.
     pub fn parse(value: &[u8]) -> Result<Self, TraceParentError> {
-        let (known, more) = value.split_at_checked(Self::BYTES).ok_or(TraceParentError)?;
-        let mut parts = known.split(|byte| *byte == b'-');
+        let (base_fields, extension) = value.split_at_checked(Self::BYTES).ok_or(TraceParentError)?;
+        let mut parts = base_fields.split(|byte| *byte == b'-');
         let mut part = || parts.next().ok_or(TraceParentError);
         let version: [u8; 1] = hex(part()?)?;
         let (trace, span, flags) = (hex(part()?)?, hex(part()?)?, hex::<1>(part()?)?);
         // Later versions may add fields after a dash. Version 255 is invalid.
-        let fits = match version {
-            [0] => more.is_empty(),
+        let is_supported = match version {
+            [0] => extension.is_empty(),
             [255] => false,
-            _ => more.first().is_none_or(|byte| *byte == b'-'),
+            _ => extension.first().is_none_or(|byte| *byte == b'-'),
         };
-        if !fits || trace == [0; 16] || span == [0; 8] {
+        if !is_supported || trace == [0; 16] || span == [0; 8] {
             return Err(TraceParentError);
         }
         Ok(Self { trace, span, sampled: flags[0] & 1 == 1 })

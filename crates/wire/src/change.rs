@@ -1,7 +1,10 @@
 //! Changes of topics, subscriptions and bindings in a namespace with several shards.
 //!
-//! [`change_shards`] applies a change to one shard at a time. A node uses it for requests that name no shard. The Rust
-//! client uses it too, because it gives its changes sequence numbers, and those are counted per shard.
+//! [`change_shards`] applies a change to one shard at a time. A node uses this function for requests that name no
+//! shard. The Rust client uses it too, because the client gives its changes sequence numbers, which are counted per
+//! shard.
+//!
+//! A topic is either on its *home shard*, which its name determines, or *spread* over all shards by message key.
 
 use crate::scope::Scope;
 use crate::v1;

@@ -10,10 +10,10 @@ use crate::v1;
 use quorate_types::Refusal;
 use std::any::TypeId;
 
-/// Where the elements are in the content of a field, or in a whole request.
+/// Describes which fields of a request, or of a message nested in a request, have elements to count.
 pub(crate) enum RepeatedFields {
-    /// The numbers of the fields that are repeated or contain repeated fields, each with its own content. Empty for
-    /// content without elements, such as a string.
+    /// A message. Lists the numbers of the fields that are repeated or contain repeated fields, each with the
+    /// description of its content. Empty for content without elements, such as a string.
     Message(&'static [(u64, RepeatedFields)]),
     /// A list of numbers. In the packed encoding, each byte can be an element.
     Numbers,

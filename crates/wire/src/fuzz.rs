@@ -52,11 +52,11 @@ fn fuzz_message() {
         assert_eq!(from_view, from_decoder);
         let numbers = (view.ttl_ms, view.deliver_at_ms, view.delay_ms);
         assert_eq!(numbers, (decoded.ttl_ms, decoded.deliver_at_ms, decoded.delay_ms));
-        let found: Vec<(String, Bytes)> =
+        let actual: Vec<(String, Bytes)> =
             headers(&bytes).map(|(name, value)| (name.to_owned(), Bytes::copy_from_slice(value))).collect();
-        let wanted: Vec<(String, Bytes)> =
+        let expected: Vec<(String, Bytes)> =
             decoded.headers.iter().map(|h| (h.name.clone(), h.value.clone())).collect();
-        assert_eq!(found, wanted);
+        assert_eq!(actual, expected);
         let added = add_headers(&bytes, vec![header(source)]);
         assert_eq!(MessageView::parse(&added).unwrap().headers, view.headers + 1);
     });
@@ -72,7 +72,7 @@ fn fuzz_publish_request() {
         let more = |source: &mut Source<'_>| raw_messages::TopicMessages {
             topic: source.text().into(),
             messages: messages(source),
-            mandatory: source.flip(),
+            mandatory: source.boolean(),
         };
         let request = raw_messages::PublishRequest {
             namespace: source.text(),
@@ -82,8 +82,8 @@ fn fuzz_publish_request() {
             messages: messages(source),
             extra_topics: (0..source.below(3)).map(|_| more(source)).collect(),
             commit: None,
-            mandatory: source.flip(),
-            shard: source.flip().then(|| source.byte().into()),
+            mandatory: source.boolean(),
+            shard: source.boolean().then(|| source.byte().into()),
         };
         seen.count_valid();
         let mut bytes = request.encode_to_vec();

@@ -28,7 +28,8 @@ type Lookup = Shared<oneshot::Receiver<Result<Vec<SocketAddr>, Arc<io::Error>>>>
 
 #[derive(Default)]
 struct Host {
-    reached: Option<SocketAddr>,
+    /// The address of the last successful connection.
+    last_reached: Option<SocketAddr>,
     /// The newest answer of the resolver, even if it arrived after the caller had stopped waiting.
     resolved: Vec<SocketAddr>,
     /// The newest lookup. Only one runs at a time, because each may block a thread for many seconds.
@@ -40,9 +41,9 @@ impl Host {
     /// since.
     fn fallback(&self) -> Vec<SocketAddr> {
         let mut addresses = self.resolved.clone();
-        match addresses.iter().position(|address| Some(*address) == self.reached) {
-            Some(at) => addresses.swap(0, at),
-            None => addresses.extend(self.reached),
+        match addresses.iter().position(|address| Some(*address) == self.last_reached) {
+            Some(index) => addresses.swap(0, index),
+            None => addresses.extend(self.last_reached),
         }
         addresses
     }
@@ -73,11 +74,11 @@ impl KnownAddresses {
     where
         C: Future<Output = io::Result<S>>,
     {
-        let found = match self.fallback(address).is_empty() {
+        let addresses = match self.fallback(address).is_empty() {
             true => self.lookup(address, resolve).await?,
             false if simulation::bug_enabled("connect by name only") => resolve.await?,
             false => match timeout(RESOLVE_TIMEOUT, self.lookup(address, resolve)).await {
-                Ok(Ok(found)) if !found.is_empty() => found,
+                Ok(Ok(addresses)) if !addresses.is_empty() => addresses,
                 _ => {
                     simulation::reached("connected to a cached address");
                     tracing::debug!(
@@ -88,17 +89,17 @@ impl KnownAddresses {
                 }
             },
         };
-        let mut failed = io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address"));
-        for socket_addr in found {
+        let mut last_error = io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address"));
+        for socket_addr in addresses {
             match connect(socket_addr).await {
                 Ok(connected) => {
-                    self.update(address, |host| host.reached = Some(socket_addr));
+                    self.update(address, |host| host.last_reached = Some(socket_addr));
                     return Ok(connected);
                 }
-                Err(error) => failed = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 
     fn fallback(&self, address: &str) -> Vec<SocketAddr> {
@@ -120,13 +121,13 @@ impl KnownAddresses {
             running
         });
         let lookup = running.flatten().unwrap_or_else(|| {
-            let (known, address) = (self.clone(), address.to_owned());
+            let (cache, address) = (self.clone(), address.to_owned());
             tokio::spawn(async move {
                 let result = resolve.await.map_err(Arc::new);
-                if let Ok(found) = &result
-                    && !found.is_empty()
+                if let Ok(addresses) = &result
+                    && !addresses.is_empty()
                 {
-                    known.update(&address, |host| host.resolved.clone_from(found));
+                    cache.update(&address, |host| host.resolved.clone_from(addresses));
                 }
                 // The callers may have stopped waiting.
                 drop(answer.send(result));

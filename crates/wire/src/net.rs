@@ -181,12 +181,12 @@ pub fn server(options: &ServerOptions) -> Server {
 /// # Errors
 /// [`AddressError`] when the address is not `host:port`.
 pub fn endpoint(address: &str, options: &ChannelOptions) -> Result<Endpoint, AddressError> {
-    let refused = || AddressError { address: address.to_owned() };
-    let (host, port) = address.rsplit_once(':').ok_or_else(refused)?;
+    let invalid = || AddressError { address: address.to_owned() };
+    let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
     if host.is_empty() || host.contains('/') || port.parse::<u16>().is_err() {
-        return Err(refused());
+        return Err(invalid());
     }
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|_| refused())?;
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|_| invalid())?;
     Ok(endpoint
         .connect_timeout(options.connect_timeout)
         .http2_keep_alive_interval(options.keep_alive_interval)

@@ -115,24 +115,24 @@ impl vectored_body::Message for PublishRequest {
     fn append(&self, parts: &mut Parts) {
         let Self { namespace, session, sequence, topic, messages, extra_topics, commit, mandatory, shard } =
             self;
-        let small = parts.inline();
+        let inline = parts.inline();
         if !namespace.is_empty() {
-            string::encode(1, namespace, small);
+            string::encode(1, namespace, inline);
         }
         if *session != 0 {
-            uint64::encode(2, session, small);
+            uint64::encode(2, session, inline);
         }
         if *sequence != 0 {
-            uint64::encode(3, sequence, small);
+            uint64::encode(3, sequence, inline);
         }
         if !topic.is_empty() {
-            string::encode(4, topic, small);
+            string::encode(4, topic, inline);
         }
         messages.iter().for_each(|message| append_bytes(5, message, parts));
-        for more in extra_topics {
+        for extra in extra_topics {
             encode_key(6, WireType::LengthDelimited, parts.inline());
-            encode_varint(more.encoded_len() as u64, parts.inline());
-            let TopicMessages { topic, messages, mandatory } = more;
+            encode_varint(extra.encoded_len() as u64, parts.inline());
+            let TopicMessages { topic, messages, mandatory } = extra;
             if !topic.is_empty() {
                 append_bytes(1, topic, parts);
             }

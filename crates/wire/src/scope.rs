@@ -1,8 +1,9 @@
-//! Determines the shards that a change affects, and the order in which it is applied to them.
+//! Determines the shards that a change affects, and the order in which the change is applied to them.
 //!
 //! If a change fails on one shard, it remains applied on the earlier shards. The order is chosen so that the caller can
 //! see this and retry. A topic exists if it exists on its home shard (the shard that its name maps to), so the home
-//! shard is first when a topic is created and last when it is deleted.
+//! shard is first when a topic is created and last when it is deleted. A *spread* topic is on all shards, and divides
+//! its messages among them by key.
 
 use quorate_types::{Reason, Refusal, Shards};
 
@@ -53,15 +54,15 @@ impl<'a> Scope<'a> {
     /// # Errors
     /// `WRONG_SHARD` if the change concerns a single shard that the caller has to name.
     pub fn shards(self, shards: Shards, is_spread: Option<bool>) -> Result<Vec<u32>, Refusal> {
-        let everywhere = is_spread == Some(true);
+        let on_all_shards = is_spread == Some(true);
         match self {
             Self::CreateTopic { name, spread: true } => Ok(shards.home_first(name).collect()),
             Self::CreateTopic { name, spread: false } => Ok(vec![shards.home_shard(name)]),
-            Self::Topic(name) | Self::DeleteBinding(name) if everywhere => {
+            Self::Topic(name) | Self::DeleteBinding(name) if on_all_shards => {
                 Ok(shards.home_first(name).collect())
             }
             Self::Topic(name) | Self::DeleteBinding(name) => Ok(vec![shards.home_shard(name)]),
-            Self::Offset(name) if !everywhere => Ok(vec![shards.home_shard(name)]),
+            Self::Offset(name) if !on_all_shards => Ok(vec![shards.home_shard(name)]),
             Self::DeleteTopic(name) if is_spread == Some(false) => Ok(vec![shards.home_shard(name)]),
             Self::DeleteTopic(name) => Ok(shards.home_first(name).rev().collect()),
             Self::Subscription(Some(topic)) => Ok(shards.home_first(topic).collect()),

@@ -146,12 +146,12 @@ pub fn error_of(refusal: &Refusal, leader: Option<&str>) -> v1::Error {
 /// flag.
 #[must_use]
 pub fn refusal_of_error(error: &v1::Error) -> Refusal {
-    let unknown = if error.retryable { Reason::Unavailable } else { Reason::InvalidArgument };
-    Refusal::new(reason_or(&error.reason, unknown), error.message.clone())
+    let fallback = if error.retryable { Reason::Unavailable } else { Reason::InvalidArgument };
+    Refusal::new(reason_or(&error.reason, fallback), error.message.clone())
 }
 
-pub(crate) fn reason_or(code: &str, unknown: Reason) -> Reason {
-    Reason::from_code(code).unwrap_or(unknown)
+pub(crate) fn reason_or(code: &str, fallback: Reason) -> Reason {
+    Reason::from_code(code).unwrap_or(fallback)
 }
 
 /// The most likely reason for a bare gRPC code. The transport reports broken connections as Unknown, Internal or

@@ -78,8 +78,10 @@ where
     // A status in the headers means that the response has no body ("Trailers-Only").
     match Status::from_header_map(response.headers()) {
         None => Ok(Streaming::new_response(decoder, response.into_body(), status, None, Some(bytes_max))),
-        Some(said) if said.code() == Code::Ok => Ok(Streaming::new_empty(decoder, response.into_body())),
-        Some(said) => Err(said),
+        Some(grpc_status) if grpc_status.code() == Code::Ok => {
+            Ok(Streaming::new_empty(decoder, response.into_body()))
+        }
+        Some(grpc_status) => Err(grpc_status),
     }
 }
 
@@ -103,11 +105,11 @@ impl<S: Stream<Item: Message>> Body<S> {
     }
 
     fn encode(&mut self, message: &S::Item) {
-        let (at, before) = (self.encoded.inline().len(), self.encoded.len());
+        let (prefix_start, len_before) = (self.encoded.inline().len(), self.encoded.len());
         self.encoded.inline().put_bytes(0, PREFIX_BYTES);
         message.append(&mut self.encoded);
-        let len = u32::try_from(self.encoded.len() - before - PREFIX_BYTES).unwrap_or(u32::MAX);
-        if let Some(prefix) = self.encoded.inline().get_mut(at + 1..at + PREFIX_BYTES) {
+        let len = u32::try_from(self.encoded.len() - len_before - PREFIX_BYTES).unwrap_or(u32::MAX);
+        if let Some(prefix) = self.encoded.inline().get_mut(prefix_start + 1..prefix_start + PREFIX_BYTES) {
             prefix.copy_from_slice(&len.to_be_bytes());
         }
     }

@@ -1,5 +1,7 @@
 //! The backlog benchmark: publishes without a consumer, then attaches one consumer that drains the backlog. Measures
 //! both rates, peak memory, disk usage, and how soon the disk space is reclaimed.
+//!
+//! The *floor* is a minimal replicated log without consumers that serves as a baseline.
 
 use crate::brokers::{Binaries, Broker, Cluster};
 use crate::disk;
@@ -17,14 +19,14 @@ use tokio::time::{Instant, sleep};
 /// How often memory and disk usage are sampled. Rare enough not to affect the measurement.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long to wait for the disk space to be reclaimed: twice the target.
+/// How long to wait for the disk space to be reclaimed: twice the goal of one minute.
 pub(crate) const RECLAIM_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Disk space counts as reclaimed when at most a tenth of the growth remains. Some always remains, because a log ends
 /// in a partly filled segment.
 const RECLAIMED_DIVISOR: u64 = 10;
 
-/// Enough credit for one consumer to keep up with a window of 4,096.
+/// Maximum number of unacked deliveries. Enough for one consumer to keep up with a window of 4,096.
 const CREDIT: u32 = 10_000;
 
 /// The parameters of the backlog benchmark.
@@ -32,6 +34,7 @@ const CREDIT: u32 = 10_000;
 pub(crate) struct Plan {
     pub(crate) messages: u64,
     pub(crate) message_bytes: usize,
+    /// Maximum number of unconfirmed messages.
     pub(crate) window: u32,
 }
 
@@ -127,7 +130,7 @@ pub(crate) async fn measure(
     let dir = tempfile::Builder::new().prefix("quorate-backlog-").tempdir_in(data_root)?;
     let Some(cluster) = Cluster::start(broker, binaries, dir.path()).await? else { return Ok(None) };
     let addresses = cluster.addresses.clone();
-    let measured = match broker {
+    let result = match broker {
         Broker::Quorate | Broker::QuorateBaseline => {
             let client = Client::connect(&addresses, ClientOptions::default()).await?;
             run_backlog(&Quorate::new(vec![client]), plan, &cluster, dir.path()).await
@@ -147,7 +150,7 @@ pub(crate) async fn measure(
         }
     };
     cluster.stop().await?;
-    measured.with_context(|| format!("backlog benchmark of {}", broker.title())).map(Some)
+    result.with_context(|| format!("backlog benchmark of {}", broker.title())).map(Some)
 }
 
 async fn run_backlog<T: Target + 'static>(

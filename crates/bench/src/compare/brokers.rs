@@ -179,18 +179,19 @@ async fn start_quorate(broker: Broker, binaries: &Binaries, dir: &Path) -> Resul
     let spec = ClusterSpec {
         binary: program.clone(),
         directory: dir.to_owned(),
-        ports: Ports::free(3)?,
+        ports: Ports::find_free(3)?,
         arguments: Vec::new(),
     };
-    let mut processes = LocalCluster::new(&spec);
-    processes.start_all()?;
-    processes.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
-    let addresses = processes.addresses();
-    Ok(Cluster { broker, processes: Vec::new(), quorate: Some(processes), rabbitmq: None, addresses })
+    let mut cluster = LocalCluster::new(&spec);
+    cluster.start_all()?;
+    cluster.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
+    let addresses = cluster.addresses();
+    Ok(Cluster { broker, processes: Vec::new(), quorate: Some(cluster), rabbitmq: None, addresses })
 }
 
 async fn start_floor(broker: Broker, binaries: &Binaries, dir: &Path) -> Result<Cluster> {
-    let addresses: Vec<String> = Ports::free(3)?.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
+    let addresses: Vec<String> =
+        Ports::find_free(3)?.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
     let mut processes = Vec::new();
     // Start the followers first, because the leader (process 0) connects to them.
     for (index, address) in addresses.iter().enumerate().rev() {
@@ -199,8 +200,8 @@ async fn start_floor(broker: Broker, binaries: &Binaries, dir: &Path) -> Result<
             format!("--listen={address}"),
             format!("--file={}", dir.join(format!("floor-{index}")).display()),
         ];
-        let keep = broker == Broker::FloorKeeping;
-        if keep {
+        let is_growing = broker == Broker::FloorKeeping;
+        if is_growing {
             arguments.push("--keep".to_owned());
         }
         if index == 0 {
@@ -216,7 +217,7 @@ async fn start_floor(broker: Broker, binaries: &Binaries, dir: &Path) -> Result<
         });
         process.start()?;
         // A follower accepts only one connection, from the leader, so readiness cannot be tested by connecting.
-        wait_preallocated(&dir.join(format!("floor-{index}")), if keep { 0 } else { FLOOR_FILE_BYTES })
+        wait_preallocated(&dir.join(format!("floor-{index}")), if is_growing { 0 } else { FLOOR_FILE_BYTES })
             .await?;
         processes.push(process);
     }

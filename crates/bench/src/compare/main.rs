@@ -211,7 +211,7 @@ async fn compare(args: &Args) -> Result<()> {
     let mut results = Results::default();
     for round in 1..=args.rounds {
         for broker in &args.brokers {
-            let done = measure::run_round(
+            let round_future = measure::run_round(
                 std::slice::from_ref(broker),
                 &binaries,
                 &data_root,
@@ -222,7 +222,7 @@ async fn compare(args: &Args) -> Result<()> {
                 },
             );
             // Continue after a failure, because the other brokers' results are still useful.
-            if let Err(error) = done.await {
+            if let Err(error) = round_future.await {
                 eprintln!("FAILED: {}: {error:#}", broker.title());
             }
         }

@@ -1,5 +1,5 @@
 //! Runs one round of the comparison: starts the brokers, measures each workload with its resource usage, and stops the
-//! brokers.
+//! brokers. The *floor*, one of the brokers, is a minimal replicated log that serves as a baseline.
 
 use crate::brokers::{Binaries, Broker, Cluster};
 use crate::disk;
@@ -132,13 +132,18 @@ impl Meter<'_> {
     }
 
     /// Computes the costs of a finished load from the reading and the disk's write counter at its start.
-    fn costs(&self, report: &Report, (nodes, all, leader): Reading, written: Option<u64>) -> Result<Costs> {
+    fn costs(
+        &self,
+        report: &Report,
+        (nodes, process_tree, leader): Reading,
+        written: Option<u64>,
+    ) -> Result<Costs> {
         let now = self.read()?;
         let nodes = now.0 - nodes;
-        let all = now.1 - all;
+        let process_tree = now.1 - process_tree;
         let leader = now.2.zip(leader).map(|(now, before)| now - before);
         let disk = disk::written_bytes(self.dir).zip(written).map(|(now, before)| now.saturating_sub(before));
-        let mut costs = Costs::new(report, nodes, all.cpu_seconds - nodes.cpu_seconds);
+        let mut costs = Costs::new(report, nodes, process_tree.cpu_seconds - nodes.cpu_seconds);
         costs.set_disk_bytes(report, disk).set_leader_bytes(report, leader);
         Ok(costs)
     }
@@ -158,17 +163,17 @@ pub(crate) fn command_line() -> String {
 /// Connects one client to each node that consumers should attach to. Returns no clients for [`ConsumerPlacement::Anywhere`].
 async fn consumer_clients(
     cluster: &Cluster,
-    attach: ConsumerPlacement,
+    placement: ConsumerPlacement,
     leader: Option<usize>,
 ) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
     for (index, address) in cluster.addresses.iter().enumerate() {
-        let wanted = match attach {
+        let is_selected = match placement {
             ConsumerPlacement::Anywhere => false,
             ConsumerPlacement::Leader => leader == Some(index),
             ConsumerPlacement::Followers => leader != Some(index),
         };
-        if wanted {
+        if is_selected {
             clients.push(Client::connect(&[address], ClientOptions::default()).await?);
         }
     }
@@ -203,19 +208,19 @@ async fn run_load<T: Target + 'static>(
     let measured = async {
         target.prepare(&layout).await?;
         // Take the first reading at the first progress report, to exclude the cost of connecting.
-        let mut before = None;
+        let mut start_reading = None;
         let report = run(target, &workload.load, |_| {
-            before.get_or_insert_with(|| (disk::written_bytes(meter.dir), meter.read()));
+            start_reading.get_or_insert_with(|| (disk::written_bytes(meter.dir), meter.read()));
         });
         let report = report.await?;
-        let (written, before) = before.context("the load did not start")?;
-        let costs = meter.costs(&report, before?, written)?;
+        let (written, start_reading) = start_reading.context("the load did not start")?;
+        let costs = meter.costs(&report, start_reading?, written)?;
         Ok((report, costs))
     };
     let measured: Result<_> = measured.await;
     // Delete the topics even if the load failed.
-    let removed = target.remove(&layout).await;
+    let removal = target.remove(&layout).await;
     let measured = measured?;
-    removed?;
+    removal?;
     Ok(measured)
 }

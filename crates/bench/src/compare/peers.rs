@@ -85,8 +85,8 @@ impl PeerCluster {
         Ok(())
     }
 
-    /// Sleeps until the next readiness check. Fails if a process has exited or startup has timed out; `state` supplies
-    /// the detail for the timeout error.
+    /// Sleeps until the next readiness check. Fails if a process has exited or startup has timed out. The timeout error
+    /// names the process at `index`, and `state` supplies its detail.
     async fn sleep_until_next_check(
         &mut self,
         index: usize,
@@ -113,8 +113,8 @@ fn find_binary(program: &'static str, root: Option<&Path>) -> Result<PathBuf, Pe
     let root_directory = root.unwrap_or(Path::new("/"));
     let debian = DEBIAN_BIN_DIRECTORIES.iter().map(|directory| root_directory.join(directory).join(program));
     let not_installed = || PeerError::NotInstalled { program, place: root.map(Path::to_owned) };
-    let found = debian.into_iter().find(|path| path.is_file());
-    found.or_else(|| root.is_none().then(|| find_on_path(program)).flatten()).ok_or_else(not_installed)
+    let debian_path = debian.into_iter().find(|path| path.is_file());
+    debian_path.or_else(|| root.is_none().then(|| find_on_path(program)).flatten()).ok_or_else(not_installed)
 }
 
 /// Returns the name and version of each installed broker whose version can be determined.

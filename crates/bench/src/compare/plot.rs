@@ -28,10 +28,12 @@ pub(crate) fn bar_chart(
         .iter()
         .map(|w| brokers.iter().map(|b| Some(results.spread(*b, w.name, &metric)?.median)).collect())
         .collect();
-    let all = || medians.iter().flatten().flatten().copied().filter(|value| *value > 0.0);
+    let positive_values = || medians.iter().flatten().flatten().copied().filter(|value| *value > 0.0);
     // Start the axis below the smallest value, so that the shortest bar is visible (about a tenth of a decade).
-    let (axis_min, axis_max) =
-        (all().fold(f64::MAX, f64::min) / 1.25, all().fold(f64::MIN_POSITIVE, f64::max));
+    let (axis_min, axis_max) = (
+        positive_values().fold(f64::MAX, f64::min) / 1.25,
+        positive_values().fold(f64::MIN_POSITIVE, f64::max),
+    );
     let length = |value: f64| (value / axis_min).log10() / (axis_max / axis_min).log10() * BAR_LENGTH_MAX;
     let mut document = Document::new().add(text(20.0, 24.0, 16, title));
     let mut x = 20.0;

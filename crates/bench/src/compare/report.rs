@@ -65,8 +65,8 @@ pub(crate) fn tables(results: &Results) -> String {
     let workloads = measured_workloads(results);
     let brokers = results.brokers();
     let mut text = String::new();
-    for (heading, metric, decimals, wanted) in TABLES {
-        let rows = workloads.iter().filter(|w| wanted(w)).map(|workload| {
+    for (heading, metric, decimals, includes) in TABLES {
+        let rows = workloads.iter().filter(|w| includes(w)).map(|workload| {
             let cell = |broker: &Broker| cell(results.spread(*broker, workload.name, metric), decimals);
             (workload.title.to_owned(), brokers.iter().map(cell).collect())
         });
@@ -118,8 +118,8 @@ pub(crate) fn cell(spread: Option<Spread>, decimals: usize) -> String {
 pub(crate) fn thousands(number: &str) -> String {
     let (integer_part, rest) = number.find('.').map_or((number, ""), |point| number.split_at(point));
     let mut text = String::new();
-    for (at, digit) in integer_part.chars().enumerate() {
-        if at > 0 && (integer_part.len() - at).is_multiple_of(3) {
+    for (index, digit) in integer_part.chars().enumerate() {
+        if index > 0 && (integer_part.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -135,12 +135,12 @@ pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
     }
     let results = &Results::load(out)?.merge(results);
     let workloads = measured_workloads(results);
-    let file = |name: &str, bytes: &[u8]| {
+    let write_file = |name: &str, bytes: &[u8]| {
         let path = out.join(name);
         std::fs::write(&path, bytes).with_context(|| format!("writing {}", path.display()))
     };
     std::fs::create_dir_all(out)?;
-    file(RESULTS_FILE, &serde_json::to_vec_pretty(results)?)?;
+    write_file(RESULTS_FILE, &serde_json::to_vec_pretty(results)?)?;
     let mut charts = String::new();
     let plots: [ChartSpec; 2] = [
         ("benchmarks-throughput.svg", "Confirmed messages/s", Workload::is_saturated, |m| {
@@ -153,15 +153,15 @@ pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
             |m| Some(m.report.deliver.as_ref()?.latency_ms.p99),
         ),
     ];
-    for (name, title, wanted, metric) in plots {
-        let wanted: Vec<&Workload> = workloads.iter().filter(|w| wanted(w)).collect();
-        if !wanted.is_empty() {
-            file(name, plot::bar_chart(title, results, &wanted, metric)?.as_bytes())?;
+    for (name, title, includes, metric) in plots {
+        let plotted_workloads: Vec<&Workload> = workloads.iter().filter(|w| includes(w)).collect();
+        if !plotted_workloads.is_empty() {
+            write_file(name, plot::bar_chart(title, results, &plotted_workloads, metric)?.as_bytes())?;
             let _ = writeln!(charts, "![{title}]({name})\n");
         }
     }
-    file("benchmarks.md", summary_page(results, &charts).as_bytes())?;
-    file("benchmarks-details.md", details_page(results).as_bytes())
+    write_file("benchmarks.md", summary_page(results, &charts).as_bytes())?;
+    write_file("benchmarks-details.md", details_page(results).as_bytes())
 }
 
 /// Renders the summary page. `charts` is the Markdown that embeds the charts.

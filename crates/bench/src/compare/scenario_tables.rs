@@ -1,4 +1,7 @@
 //! Renders the results of the backlog and failover benchmarks as Markdown tables.
+//!
+//! A [`Spread`] is the median and range of a value. The *floor* is a minimal replicated log that serves as a baseline:
+//! [`Broker::Floor`] overwrites its file, and [`Broker::FloorKeeping`] lets the file grow.
 
 use crate::backlog::{BacklogResult, RECLAIM_TIMEOUT, reclaims_disk_space};
 use crate::brokers::Broker;
@@ -48,7 +51,7 @@ pub(crate) fn backlogs(results: &Results) -> String {
             })
             .collect();
         let ingest: fn(&BacklogResult) -> Option<f64> = |b| Some(b.ingest.megabytes_per_second);
-        // Also show ingest relative to the floor, a minimal replicated log that serves as a baseline.
+        // Also show ingest relative to each variant of the floor.
         for floor_variant in [Broker::FloorKeeping, Broker::Floor] {
             let Some(floor) = spread(floor_variant, ingest) else { continue };
             let percent = |broker: &Broker| {

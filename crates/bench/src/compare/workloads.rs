@@ -1,5 +1,5 @@
 //! The list of workloads. A workload is a named [`Load`]; its *window* is the maximum number of unconfirmed messages
-//! per producer.
+//! per producer, and its *credit* is the maximum number of unacked deliveries per consumer.
 
 use anyhow::{Result, bail};
 use quorate_bench::{Load, Pace, StopCondition};
@@ -52,10 +52,11 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
     let load =
         || Load { topic: "bench".to_owned(), until: StopCondition::Elapsed(duration), ..Load::default() };
     let window = |window| Load { window, ..load() };
-    let consumed = |subscriptions, consumers| Load { subscriptions, consumers, credit: CREDIT, ..load() };
+    let with_consumers =
+        |subscriptions, consumers| Load { subscriptions, consumers, credit: CREDIT, ..load() };
     let at_rate = |per_second, load| Load { pace: Pace::OpenLoop { per_second }, window: 65_536, ..load };
-    let paced = |per_second| at_rate(per_second, consumed(1, 1));
-    let fan_out = |subscriptions| Load { window: 1_024, ..consumed(subscriptions, 1) };
+    let paced = |per_second| at_rate(per_second, with_consumers(1, 1));
+    let fan_out = |subscriptions| Load { window: 1_024, ..with_consumers(subscriptions, 1) };
     let mut connections = Workload::new(
         "connections",
         "1,000 connections, window 4 each",
@@ -72,16 +73,16 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         Workload::new("16k", "publish 16 KiB, window 64", Load { message_bytes: 16 << 10, ..window(64) }),
         Workload::new("p8", "8 producers, window 512 each", Load { producers: 8, ..window(512) }),
         Workload::new("p64", "64 producers, window 64 each", Load { producers: 64, ..window(64) }),
-        Workload::new("e2e", "publish, deliver, ack: 1 to 1", consumed(1, 1)),
+        Workload::new("e2e", "publish, deliver, ack: 1 to 1", with_consumers(1, 1)),
         Workload::new("e2e1024", "1 to 1, window 1,024", fan_out(1)),
         Workload::new("fan5", "fan-out 1 to 5, window 1,024", fan_out(5)),
-        Workload::new("e2e256", "1 to 1, window 256", Load { window: 256, ..consumed(1, 1) }),
+        Workload::new("e2e256", "1 to 1, window 256", Load { window: 256, ..with_consumers(1, 1) }),
         Workload::new(
             "fan50",
             "fan-out 1 to 50, window 256",
-            Load { window: 256, credit: 1_000, ..consumed(50, 1) },
+            Load { window: 256, credit: 1_000, ..with_consumers(50, 1) },
         ),
-        Workload::new("compete8", "8 competing consumers", consumed(1, 8)),
+        Workload::new("compete8", "8 competing consumers", with_consumers(1, 8)),
         Workload::new("leader1", "1 to 1, consumer on the leader", fan_out(1))
             .with_consumers_on(ConsumerPlacement::Leader),
         Workload::new("followers1", "1 to 1, consumer on a follower", fan_out(1))
@@ -96,8 +97,8 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         Workload::new("open5k", "5,000 messages/s, end to end", paced(5_000)),
         Workload::new("open10k", "10,000 messages/s, end to end", paced(10_000)),
         Workload::new("open50k", "50,000 messages/s, end to end", paced(50_000)),
-        Workload::new("open1k-fan5", "1,000 messages/s, 1 to 5", at_rate(1_000, consumed(5, 1))),
-        Workload::new("open1k-fan50", "1,000 messages/s, 1 to 50", at_rate(1_000, consumed(50, 1))),
+        Workload::new("open1k-fan5", "1,000 messages/s, 1 to 5", at_rate(1_000, with_consumers(5, 1))),
+        Workload::new("open1k-fan50", "1,000 messages/s, 1 to 50", at_rate(1_000, with_consumers(50, 1))),
         Workload::new("topics", "1,000 topics in turn, window 4,096", Load { topics: 1_000, ..load() }),
         connections,
     ]
@@ -107,8 +108,8 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
 pub(crate) fn select(names: &[String], duration: Duration) -> Result<Vec<Workload>> {
     let all = all(duration);
     if let Some(unknown) = names.iter().find(|name| all.iter().all(|w| w.name != name.as_str())) {
-        let known: Vec<_> = all.iter().map(|w| w.name).collect();
-        bail!("unknown workload {unknown:?}; valid names: {}", known.join(", "));
+        let valid_names: Vec<_> = all.iter().map(|w| w.name).collect();
+        bail!("unknown workload {unknown:?}; valid names: {}", valid_names.join(", "));
     }
     Ok(all.into_iter().filter(|w| names.is_empty() || names.iter().any(|name| name == w.name)).collect())
 }

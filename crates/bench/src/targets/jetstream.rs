@@ -32,7 +32,7 @@ const ID_BYTES: usize = 8;
 #[derive(Debug)]
 pub struct JetStream {
     addresses: Vec<String>,
-    /// The total credit of the consumers of each subscription.
+    /// The total credit (maximum number of unacked deliveries) of the consumers of each subscription.
     credits: Mutex<BTreeMap<String, i64>>,
     /// Whether each message is published with an ID.
     use_message_ids: bool,

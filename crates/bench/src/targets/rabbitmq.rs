@@ -4,7 +4,7 @@
 //! - Quorum: one queue per subscription. A topic without subscriptions gets one queue too, so that a confirm always
 //!   means that the message was stored.
 //! - Stream: one stream, which every subscription reads from the start. The broker does not store a reader's position,
-//!   so acks only return credit.
+//!   so acks only return credit, which allows the broker to send further messages.
 //!
 //! Acks are batched: one is sent after [`ACK_BATCH_MAX`] deliveries, and whenever no further delivery is waiting.
 
@@ -141,9 +141,9 @@ impl Target for RabbitMq {
     }
 
     async fn producer(&self, index: u32, window: u32) -> Result<RabbitMqProducer, RabbitMqError> {
-        let open = self.connect(index).await?;
-        open.channel.confirm_select(ConfirmSelectOptions::default()).await?;
-        Ok(RabbitMqProducer { open, window: Arc::new(Semaphore::new(window as usize)) })
+        let link = self.connect(index).await?;
+        link.channel.confirm_select(ConfirmSelectOptions::default()).await?;
+        Ok(RabbitMqProducer { link, window: Arc::new(Semaphore::new(window as usize)) })
     }
 
     async fn consumer(
@@ -153,18 +153,18 @@ impl Target for RabbitMq {
         credit: u32,
     ) -> Result<RabbitMqConsumer, RabbitMqError> {
         let queue = self.queue(subscription)?;
-        let open = self.connect(index).await?;
+        let link = self.connect(index).await?;
         // AMQP's prefetch count has 16 bits.
         let prefetch = u16::try_from(credit).unwrap_or(u16::MAX);
-        open.channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
+        link.channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
         let arguments = match self.kind {
             RabbitMqKind::Quorum => FieldTable::default(),
             RabbitMqKind::Stream => field_table("x-stream-offset", "first"),
         };
         // With an empty consumer tag, the broker generates one.
         let (tag, options) = (ShortString::default(), BasicConsumeOptions::default());
-        let deliveries = open.channel.basic_consume(short_string(queue), tag, options, arguments).await?;
-        Ok(RabbitMqConsumer { open, deliveries, last_tag: 0, unacked: 0 })
+        let deliveries = link.channel.basic_consume(short_string(queue), tag, options, arguments).await?;
+        Ok(RabbitMqConsumer { link, deliveries, last_tag: 0, unacked_count: 0 })
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), RabbitMqError> {
@@ -206,7 +206,7 @@ fn field_table(key: &str, value: &str) -> FieldTable {
 
 /// A connection that publishes to RabbitMQ.
 pub struct RabbitMqProducer {
-    open: OpenChannel,
+    link: OpenChannel,
     window: Arc<Semaphore>,
 }
 
@@ -239,7 +239,7 @@ impl Producer for RabbitMqProducer {
         // Acquiring cannot fail, because the semaphore is never closed.
         let permit = Arc::clone(&self.window).acquire_owned().await.ok();
         let (channel, exchange, key) =
-            (self.open.channel.clone(), short_string(topic), short_string(subject));
+            (self.link.channel.clone(), short_string(topic), short_string(subject));
         let mut published = Box::pin(async move {
             let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
             let options = BasicPublishOptions::default();
@@ -259,20 +259,20 @@ impl Producer for RabbitMqProducer {
 
 /// A connection that consumes from RabbitMQ.
 pub struct RabbitMqConsumer {
-    open: OpenChannel,
+    link: OpenChannel,
     deliveries: lapin::Consumer,
     /// The tag of the last delivery.
     last_tag: u64,
-    unacked: u32,
+    unacked_count: u32,
 }
 
 impl RabbitMqConsumer {
     /// Acks all deliveries so far with one frame. If the ack fails, the stream of deliveries ends.
     fn ack(&mut self) {
-        if std::mem::take(&mut self.unacked) > 0 {
+        if std::mem::take(&mut self.unacked_count) > 0 {
             // The first poll queues the ack.
             drop(
-                self.open.channel.basic_ack(self.last_tag, BasicAckOptions { multiple: true }).now_or_never(),
+                self.link.channel.basic_ack(self.last_tag, BasicAckOptions { multiple: true }).now_or_never(),
             );
         }
     }
@@ -280,8 +280,8 @@ impl RabbitMqConsumer {
     fn record_delivery(&mut self, delivery: Delivery) -> DeliveredMessage {
         let Delivery { delivery_tag, redelivered, data, .. } = delivery;
         self.last_tag = delivery_tag;
-        self.unacked += 1;
-        if self.unacked >= ACK_BATCH_MAX {
+        self.unacked_count += 1;
+        if self.unacked_count >= ACK_BATCH_MAX {
             self.ack();
         }
         DeliveredMessage { payload: data.into(), redelivered }
@@ -307,6 +307,6 @@ impl Consumer for RabbitMqConsumer {
 
     async fn close(mut self) {
         self.ack();
-        close(&self.open.connection).await;
+        close(&self.link.connection).await;
     }
 }

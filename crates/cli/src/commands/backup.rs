@@ -114,8 +114,8 @@ async fn write_backup<W: AsyncWrite + Unpin>(
 
 async fn selected_namespaces(args: &BackupArgs, client: &Client) -> Result<Vec<String>, Failure> {
     if args.all && args.from_replica {
-        let known = client.status().await?.groups.into_iter().map(|group| group.namespace);
-        return Ok(known.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>().into_iter().collect());
+        let namespaces = client.status().await?.groups.into_iter().map(|group| group.namespace);
+        return Ok(namespaces.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>().into_iter().collect());
     }
     if args.all {
         let all = client.namespaces().await?;
@@ -130,15 +130,15 @@ async fn selected_namespaces(args: &BackupArgs, client: &Client) -> Result<Vec<S
     Ok(names)
 }
 
-fn summary(namespaces: &[NamespaceSummary], to: &str) -> String {
+fn summary(namespaces: &[NamespaceSummary], destination: &str) -> String {
     let lines = namespaces.iter().flat_map(|namespace| shard_lines(&namespace.namespace, namespace));
-    std::iter::once(format!("backed up to {to}")).chain(lines).collect::<Vec<_>>().join("\n")
+    std::iter::once(format!("backed up to {destination}")).chain(lines).collect::<Vec<_>>().join("\n")
 }
 
-/// Formats one line for each shard of `copied`, with `name` as the name of the namespace.
+/// Formats one line for each shard of `namespace_summary`, with `name` as the name of the namespace.
 pub(super) fn shard_lines<'a>(
     name: &'a str,
-    copied: &'a NamespaceSummary,
+    namespace_summary: &'a NamespaceSummary,
 ) -> impl Iterator<Item = String> + 'a {
     let line = move |shard: &quorate_client::ShardSummary| {
         format!(
@@ -146,7 +146,7 @@ pub(super) fn shard_lines<'a>(
             shard.shard, shard.index, shard.content_hash
         )
     };
-    copied.shards.iter().map(line)
+    namespace_summary.shards.iter().map(line)
 }
 
 impl From<BackupError> for Failure {

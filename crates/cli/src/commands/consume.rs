@@ -1,4 +1,4 @@
-//! `quorate consume`: prints and settles the messages of a subscription.
+//! `quorate consume`: prints the messages of a subscription and settles (acks, nacks or rejects) each one.
 
 use crate::args::ClientArgs;
 use crate::clients::{clients_by_shard, connect};
@@ -79,9 +79,9 @@ pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure
         return signals.cancel_on_signal(peek_messages(&args, &signals, output)).await.unwrap_or(Ok(()));
     }
     // Do not lease more than `--count` messages. Other consumers should get the rest, with no attempt used up.
-    let wanted = args.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
+    let count_max = args.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
     let options = ConsumerOptions {
-        credit: args.credit.min(wanted),
+        credit: args.credit.min(count_max),
         priority: args.priority,
         messages_max: args.count.unwrap_or_default(),
         ..ConsumerOptions::default()
@@ -90,16 +90,16 @@ pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure
         async { Ok::<_, Failure>(connect(&args.client).await?.consume(&args.subscription, options).await?) };
     let Some(mut consumer) = signals.cancel_on_signal(attach).await.transpose()? else { return Ok(()) };
     let (acks, settling) = mpsc::unbounded_channel();
-    let unsettled = tokio::spawn(count_unsettled(settling));
+    let unsettled_task = tokio::spawn(count_unsettled(settling));
     let mut printed = 0;
     let consuming = consume_messages(&args, &mut consumer, &mut printed, &acks, &signals, output);
-    let ended = signals.cancel_on_signal(consuming).await.unwrap_or(Ok(()));
+    let result = signals.cancel_on_signal(consuming).await.unwrap_or(Ok(()));
     signals.exit_on_next();
     // `close` waits for the results of the acks in flight.
     consumer.close().await;
     drop(acks);
-    ended?;
-    match unsettled.await {
+    result?;
+    match unsettled_task.await {
         Ok(0) => Ok(()),
         Ok(unsettled) => Err(Failure::NotSettled { unsettled, printed }),
         Err(_) => Err(Failure::Interrupted),
@@ -137,6 +137,7 @@ async fn peek_messages(args: &ConsumeArgs, signals: &Signals, output: Output) ->
     Ok(())
 }
 
+/// Waits for the result of each settlement, and returns the number that the cluster did not confirm.
 async fn count_unsettled(mut acks: mpsc::UnboundedReceiver<SettleFuture>) -> u64 {
     let mut unsettled = 0;
     while let Some(settling) = acks.recv().await {
@@ -232,8 +233,8 @@ impl<'a> PrintableMessage<'a> {
     }
 }
 
-fn print(args: &ConsumeArgs, shown: &PrintableMessage<'_>, output: Output) -> Result<(), Failure> {
-    let PrintableMessage { topic, offset, timestamp_ms, message, position, attempt, shard } = *shown;
+fn print(args: &ConsumeArgs, printable: &PrintableMessage<'_>, output: Output) -> Result<(), Failure> {
+    let PrintableMessage { topic, offset, timestamp_ms, message, position, attempt, shard } = *printable;
     if output.is_json() {
         let mut document = message_document(topic, offset, timestamp_ms, message);
         document.insert("position".to_owned(), position.into());
@@ -244,6 +245,6 @@ fn print(args: &ConsumeArgs, shown: &PrintableMessage<'_>, output: Output) -> Re
     if args.raw {
         return output.bytes(&raw_line(message));
     }
-    let again = if attempt > 1 { format!("  (attempt {attempt})") } else { String::new() };
-    output.line(format!("{}{again}", message_line(topic, offset, message)))
+    let attempt_suffix = if attempt > 1 { format!("  (attempt {attempt})") } else { String::new() };
+    output.line(format!("{}{attempt_suffix}", message_line(topic, offset, message)))
 }

@@ -142,7 +142,8 @@ impl Selection {
     }
 }
 
-/// Appends `number` to the ranges. It must be higher than all numbers in them.
+/// Appends `number` to `ranges`, extending the last range if possible. `number` must be higher than all earlier
+/// numbers.
 fn push_number(ranges: &mut Vec<v1::DeadLetterRange>, number: u64) {
     match ranges.last_mut() {
         Some(range) if range.last + 1 == number => range.last = number,
@@ -151,17 +152,20 @@ fn push_number(ranges: &mut Vec<v1::DeadLetterRange>, number: u64) {
 }
 
 fn print_dead_letter(shard: Option<u32>, dead_letter: &PeekedMessage, output: Output) -> Result<(), Failure> {
-    let Some((reason, died)) = dead_letter_cause(dead_letter) else { return Ok(()) };
-    let on = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
+    let Some((reason, dead_lettered_at)) = dead_letter_cause(dead_letter) else { return Ok(()) };
+    let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
     let (number, topic, offset) = (dead_letter.position, &dead_letter.topic, dead_letter.stored.offset);
-    let text = format!("{on}{number}  {topic}@{offset}  {reason} at {}", time::format_millis(died.get()));
+    let text = format!(
+        "{shard_prefix}{number}  {topic}@{offset}  {reason} at {}",
+        time::format_millis(dead_lettered_at.get())
+    );
     let document = json!({
         "shard": shard.unwrap_or_default(),
         "number": number,
         "topic": topic,
         "offset": offset,
         "reason": reason,
-        "died_ms": died.get(),
+        "died_ms": dead_lettered_at.get(),
         "attempts": dead_letter.attempts,
     });
     // The reason can come from a header, which any publisher can set.
@@ -175,11 +179,12 @@ fn dead_letter_cause(dead_letter: &PeekedMessage) -> Option<(String, Millis)> {
         return Some((reason.clone(), *dead_lettered_at));
     }
     let header = |name: &str| {
-        let found = dead_letter.stored.message.headers.iter().rfind(|(n, _)| n == name);
-        found.and_then(|(_, value)| std::str::from_utf8(value).ok())
+        let entry = dead_letter.stored.message.headers.iter().rfind(|(n, _)| n == name);
+        entry.and_then(|(_, value)| std::str::from_utf8(value).ok())
     };
-    let died = header("quorate-dead-letter-at-ms").and_then(|at| at.parse().ok()).map(Millis::new);
-    Some((header("quorate-dead-letter-reason")?.to_owned(), died?))
+    let dead_lettered_at =
+        header("quorate-dead-letter-at-ms").and_then(|at| at.parse().ok()).map(Millis::new);
+    Some((header("quorate-dead-letter-reason")?.to_owned(), dead_lettered_at?))
 }
 
 /// The operation to apply to the selected dead letters.
@@ -218,8 +223,8 @@ impl Action {
 pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Failure> {
     let name = &args.selection.subscription;
     let action = if args.to_origin { Action::RedriveToOrigin } else { Action::Redrive };
-    let done = apply_to_selection(&args.selection, action, output).await?;
-    let Some(RedriveResult { messages, is_full }) = done else { return Ok(()) };
+    let result = apply_to_selection(&args.selection, action, output).await?;
+    let Some(RedriveResult { messages, is_full }) = result else { return Ok(()) };
     let mut text = match args.to_origin {
         false => format!("requeued {} in {name}", counted(messages, "dead letter")),
         true => {
@@ -238,8 +243,8 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
 
 pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Failure> {
     let name = &args.selection.subscription;
-    let done = apply_to_selection(&args.selection, Action::Discard, output).await?;
-    let Some(RedriveResult { messages, .. }) = done else { return Ok(()) };
+    let result = apply_to_selection(&args.selection, Action::Discard, output).await?;
+    let Some(RedriveResult { messages, .. }) = result else { return Ok(()) };
     let text = format!("deleted {} from {name}", counted(messages, "dead letter"));
     output.result(text, &json!({ "subscription": name, "discarded": messages }))
 }
@@ -254,7 +259,7 @@ async fn apply_to_selection(
     if selection.selects_all() && !selection.dry_run {
         return action.run(&client, &selection.subscription, &[]).await.map(Some);
     }
-    let (mut done, mut remaining) = (RedriveResult::default(), selection.limit.unwrap_or(u64::MAX));
+    let (mut result, mut remaining) = (RedriveResult::default(), selection.limit.unwrap_or(u64::MAX));
     let shards = clients_by_shard(&client).await?;
     if !selection.number.is_empty() && shards.len() > 1 {
         return Err(Failure::Usage(format!(
@@ -267,11 +272,11 @@ async fn apply_to_selection(
         remaining -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
         for part in selected.chunks(RANGES_MAX).filter(|_| !selection.dry_run) {
             let part = action.run(&client, &selection.subscription, part).await?;
-            done.messages += part.messages;
-            done.is_full |= part.is_full;
+            result.messages += part.messages;
+            result.is_full |= part.is_full;
         }
     }
-    Ok(Some(done).filter(|_| !selection.dry_run))
+    Ok(Some(result).filter(|_| !selection.dry_run))
 }
 
 #[cfg(test)]

@@ -57,8 +57,8 @@ pub(crate) struct ExportArgs {
 
 pub(crate) async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
     let client = connect(&args.client).await?;
-    let to_stdout = args.file == Path::new("-");
-    let mut out = if to_stdout {
+    let is_stdout = args.file == Path::new("-");
+    let mut out = if is_stdout {
         Destination::new(tokio::io::stdout())
     } else {
         let file = OpenOptions::new().append(true).create(true).open(&args.file).await;
@@ -72,15 +72,15 @@ pub(crate) async fn run(args: ExportArgs, output: Output) -> Result<(), Failure>
     out.writer.flush().await.map_err(write_failure)?;
     let next = next_offset.map(|next| format!("; the next offset is {next}")).unwrap_or_default();
     let summary = format!("exported {}{next}", counted(out.messages, "message"));
-    if to_stdout {
+    if is_stdout {
         output.note(summary);
         return Ok(());
     }
     output.result(summary, &json!({ "messages": out.messages, "next_offset": next_offset }))
 }
 
-/// Returns the offset after the last exported message, or `None` if several shards were read, because each shard
-/// counts its own offsets.
+/// Writes the messages of a topic. Returns the offset after the last exported message, or `None` if no message was
+/// exported or several shards were read (each shard counts its own offsets).
 async fn export_topic(
     args: &ExportArgs,
     topic: &str,

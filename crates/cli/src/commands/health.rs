@@ -13,7 +13,7 @@ Examples:
   quorate health                                            check that the local node is serving
   quorate health --url http://127.0.0.1:7431/healthz        check that its process is alive";
 
-/// A response has only a line or two. Longer responses are truncated.
+/// Maximum size of a response to read. The endpoints answer with only a line or two.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
 #[derive(Args, Debug)]

@@ -22,9 +22,9 @@ use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufWriter};
 
-/// Maximum number of unconfirmed lines. It is far below the size of a producer's reply cache, so a repeated import
-/// receives the same refusals again.
-const WINDOW: usize = 1_000;
+/// Maximum number of unconfirmed lines. It is far below the number of results that the cluster stores for a producer
+/// (the reply cache), so a repeated import receives the same refusals again.
+const WINDOW_LINES: usize = 1_000;
 /// Maximum total size of the unconfirmed lines, which stay in memory until they are confirmed.
 const WINDOW_BYTES: usize = 64 << 20;
 
@@ -66,13 +66,13 @@ pub(crate) struct ImportArgs {
 }
 
 pub(crate) async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
-    let rest = rest_path(&args);
-    if std::fs::canonicalize(&rest)
-        .is_ok_and(|rest| std::fs::canonicalize(&args.file).is_ok_and(|f| f == rest))
+    let remainder = remainder_path(&args);
+    if std::fs::canonicalize(&remainder)
+        .is_ok_and(|remainder| std::fs::canonicalize(&args.file).is_ok_and(|f| f == remainder))
     {
         let text = format!(
             "{} contains the lines that producer {} did not store, and this import would overwrite it: use another --producer",
-            rest.display(),
+            remainder.display(),
             args.producer
         );
         return Err(Failure::Usage(text));
@@ -80,57 +80,57 @@ pub(crate) async fn run(args: ImportArgs, output: Output) -> Result<(), Failure>
     let mut input = input::open(&args.file).await?;
     let mut importer = Importer::connect(&args).await?;
     let spinner = output.spinner("importing");
-    let mut number = 0;
-    while let Some(line) = next_line(&mut input).await.map_err(|e| bad_line(&args, number + 1, e))? {
-        number += 1;
+    let mut line_number = 0;
+    while let Some(line) = next_line(&mut input).await.map_err(|e| bad_line(&args, line_number + 1, e))? {
+        line_number += 1;
         if line.trim_ascii().is_empty() {
             continue;
         }
         let message =
-            json_line::decode(&line).map_err(|e| bad_line(&args, number, std::io::Error::other(e)))?;
-        importer.send(&args.topic, number, (line, message)).await?;
+            json_line::decode(&line).map_err(|e| bad_line(&args, line_number, std::io::Error::other(e)))?;
+        importer.send(&args.topic, line_number, (line, message)).await?;
         spinner.set_message(format!("{} stored", importer.stored));
     }
     importer.confirm_all().await?;
     spinner.finish_and_clear();
-    let Importer { stored, duplicates, rest, .. } = importer;
-    if let Some(rest) = rest {
-        return Err(rest.finish(number).await);
+    let Importer { stored, duplicates, remainder, .. } = importer;
+    if let Some(remainder) = remainder {
+        return Err(remainder.finish(line_number).await);
     }
-    let before = if duplicates > 0 { format!("; {duplicates} were already stored") } else { String::new() };
+    let suffix = if duplicates > 0 { format!("; {duplicates} were already stored") } else { String::new() };
     let document =
-        json!({ "topic": args.topic, "lines": number, "messages": stored, "duplicates": duplicates });
-    output.result(format!("imported {stored} messages from {number} lines{before}"), &document)
+        json!({ "topic": args.topic, "lines": line_number, "messages": stored, "duplicates": duplicates });
+    output.result(format!("imported {stored} messages from {line_number} lines{suffix}"), &document)
 }
 
 /// Returns the path of the remainder file.
-fn rest_path(args: &ImportArgs) -> PathBuf {
+fn remainder_path(args: &ImportArgs) -> PathBuf {
     args.rest.clone().unwrap_or_else(|| format!("{}.rest.jsonl", args.producer).into())
 }
 
-fn bad_line(args: &ImportArgs, number: u64, source: std::io::Error) -> Failure {
+fn bad_line(args: &ImportArgs, line_number: u64, source: std::io::Error) -> Failure {
     let name =
         if input::is_stdin(&args.file) { "standard input".into() } else { args.file.display().to_string() };
-    Failure::Input { path: format!("{name}, line {number}").into(), source }
+    Failure::Input { path: format!("{name}, line {line_number}").into(), source }
 }
 
 /// Reads the next line, or returns `None` at the end of the input.
 async fn next_line(input: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
-    let read = input.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
-    if read == LINE_BYTES_MAX && line.last() != Some(&b'\n') {
+    let bytes_read = input.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
+    if bytes_read == LINE_BYTES_MAX && line.last() != Some(&b'\n') {
         return Err(std::io::Error::other(format!("the line is longer than {LINE_BYTES_MAX} bytes")));
     }
-    Ok((read > 0).then_some(line))
+    Ok((bytes_read > 0).then_some(line))
 }
 
 /// Publishes each line to its shard, with the next sequence number of that shard.
 struct Importer {
     client: Client,
     /// The shard of the topic, or `None` if the topic is spread over all shards.
-    home: Option<u32>,
+    home_shard: Option<u32>,
     shards: Shards,
-    name: String,
+    producer_name: String,
     options: ProducerOptions,
     /// The producer of each shard, and the sequence number of the next line on that shard.
     producers: BTreeMap<u32, (Producer, u64)>,
@@ -141,8 +141,8 @@ struct Importer {
     /// Number of lines that were already stored.
     duplicates: u64,
     /// The remainder file, which is created at the first refusal.
-    rest: Option<RemainderFile>,
-    rest_path: PathBuf,
+    remainder: Option<RemainderFile>,
+    remainder_path: PathBuf,
 }
 
 /// A line that was sent and is not confirmed yet.
@@ -157,42 +157,45 @@ impl Importer {
     async fn connect(args: &ImportArgs) -> Result<Self, Failure> {
         let client = connect(&args.client).await?;
         let shards = client.shards().await?;
-        let home = shards.home_shard(&args.topic);
-        let on_home = if shards.is_sharded() { client.on_shard(home) } else { client.clone() };
-        let described = on_home.describe_topic(&args.topic).await?;
-        let config = described.topic.and_then(|topic| topic.config).unwrap_or_default();
-        let home = (!config.spread_by_key || !shards.is_sharded()).then_some(home);
+        let home_shard = shards.home_shard(&args.topic);
+        let home_client = if shards.is_sharded() { client.on_shard(home_shard) } else { client.clone() };
+        let description = home_client.describe_topic(&args.topic).await?;
+        let config = description.topic.and_then(|topic| topic.config).unwrap_or_default();
+        let home_shard = (!config.spread_by_key || !shards.is_sharded()).then_some(home_shard);
         let (timeout, expiry) = (args.client.timeout, args.expiry);
         Ok(Self {
             client,
-            home,
+            home_shard,
             shards,
-            name: args.producer.clone(),
+            producer_name: args.producer.clone(),
             options: ProducerOptions { timeout, expiry, ..ProducerOptions::default() },
             producers: BTreeMap::new(),
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
             stored: 0,
             duplicates: 0,
-            rest: None,
-            rest_path: rest_path(args),
+            remainder: None,
+            remainder_path: remainder_path(args),
         })
     }
 
     async fn send(
         &mut self,
         topic: &str,
-        number: u64,
+        line_number: u64,
         (line, message): (Vec<u8>, Message),
     ) -> Result<(), Failure> {
         // A message without a key is placed by its line number, so that a repeated import chooses the same shard.
-        let by_line_number = || u32::try_from(number % u64::from(self.shards.count())).unwrap_or_default();
-        let shard =
-            self.home.or_else(|| self.shards.shard_for_key(&message.key)).unwrap_or_else(by_line_number);
+        let by_line_number =
+            || u32::try_from(line_number % u64::from(self.shards.count())).unwrap_or_default();
+        let shard = self
+            .home_shard
+            .or_else(|| self.shards.shard_for_key(&message.key))
+            .unwrap_or_else(by_line_number);
         if !self.producers.contains_key(&shard) {
             let client =
                 if self.shards.is_sharded() { self.client.on_shard(shard) } else { self.client.clone() };
-            let producer = client.producer(&self.name, self.options.clone()).await?;
+            let producer = client.producer(&self.producer_name, self.options.clone()).await?;
             self.producers.insert(shard, (producer, 1));
         }
         let is_new = self.producers.get(&shard).is_some_and(|(p, next)| *next > p.last_sequence());
@@ -200,11 +203,11 @@ impl Importer {
             // Before using a new sequence number, find out whether a line was refused, in this import or in the one
             // that it repeats. The lines after a refusal must go to the remainder file every time, and must not be
             // stored as well.
-            if self.rest.is_some() || self.unconfirmed.back().is_some_and(|last| !last.is_new) {
+            if self.remainder.is_some() || self.unconfirmed.back().is_some_and(|last| !last.is_new) {
                 self.confirm_all().await?;
             }
-            if let Some(rest) = &mut self.rest {
-                return rest.add(&line).await;
+            if let Some(remainder) = &mut self.remainder {
+                return remainder.add(&line).await;
             }
         }
         if let Some((producer, next)) = self.producers.get_mut(&shard) {
@@ -213,7 +216,7 @@ impl Importer {
             self.unconfirmed_bytes += line.len();
             self.unconfirmed.push_back(PendingLine { line, is_new, confirmation });
         }
-        while self.unconfirmed.len() > WINDOW || self.unconfirmed_bytes > WINDOW_BYTES {
+        while self.unconfirmed.len() > WINDOW_LINES || self.unconfirmed_bytes > WINDOW_BYTES {
             self.confirm_oldest().await?;
         }
         Ok(())
@@ -235,11 +238,11 @@ impl Importer {
             Ok(receipt) if is_new && !receipt.duplicate => self.stored += 1,
             Ok(_) | Err(PublishError::Duplicate) => self.duplicates += 1,
             Err(PublishError::Refused(refusal)) if !refusal.reason.ends_session() => {
-                let rest = match self.rest.take() {
-                    Some(rest) => rest,
-                    None => RemainderFile::create(self.rest_path.clone(), refusal).await?,
+                let remainder = match self.remainder.take() {
+                    Some(remainder) => remainder,
+                    None => RemainderFile::create(self.remainder_path.clone(), refusal).await?,
                 };
-                self.rest.insert(rest).add(&line).await?;
+                self.remainder.insert(remainder).add(&line).await?;
             }
             Err(error) => return Err(error.into()),
         }
@@ -280,12 +283,12 @@ impl RemainderFile {
 
     /// Completes the file and returns the error to report. `lines` is the number of lines in the input.
     async fn finish(self, lines: u64) -> Failure {
-        let Self { refusal, path, file, lines: left } = self;
+        let Self { refusal, path, file, lines: remaining } = self;
         if let Err(source) = sync_and_rename(file, &path).await {
             return Failure::Directory { path, source };
         }
         let text = format!(
-            "{}; {left} of {lines} lines were not stored and are in {}: import that file with another --producer",
+            "{}; {remaining} of {lines} lines were not stored and are in {}: import that file with another --producer",
             refusal.message,
             path.display()
         );

@@ -1,4 +1,7 @@
 //! `quorate subscription peek` and `quorate topic trace`: show the state of messages without changing it.
+//!
+//! `peek` lists the unsettled messages of one subscription. `trace` follows one message of a topic: each *route*
+//! reports the state of that message in one subscription.
 
 use super::time;
 use crate::args::ClientArgs;
@@ -74,7 +77,7 @@ pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> 
     let states = args.state.iter().map(|state| state.to_proto()).collect();
     let options = PeekOptions { position: args.position, limit: 0, states, linearizable: args.linearizable };
     for (shard, client) in clients_by_shard(&connect(&args.client).await?).await? {
-        let on = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
+        let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
         let mut peeker = Peeker::new(client, &args.subscription, options.clone(), args.limit);
         for _ in 0..args.limit {
             let Some(peeked) = peeker.next().await? else { break };
@@ -83,7 +86,7 @@ pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> 
             } else {
                 let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
                 let state = state_text(peeked.attempts, &peeked.state);
-                output.line(format!("{on}{}  {line}  ({state})", peeked.position))?;
+                output.line(format!("{shard_prefix}{}  {line}  ({state})", peeked.position))?;
             }
         }
     }
@@ -100,29 +103,28 @@ fn peeked_document(peeked: &PeekedMessage) -> Value {
 }
 
 pub(super) async fn trace(args: TraceArgs, output: Output) -> Result<(), Failure> {
-    let traced = connect(&args.client).await?.trace(&args.topic, args.offset, args.linearizable).await?;
+    let trace = connect(&args.client).await?.trace(&args.topic, args.offset, args.linearizable).await?;
     if output.is_json() {
-        return output.document(&trace_document(&args.topic, args.offset, &traced));
+        return output.document(&trace_document(&args.topic, args.offset, &trace));
     }
-    trace_lines(&args.topic, args.offset, &traced).iter().try_for_each(|line| output.line(line))
+    trace_lines(&args.topic, args.offset, &trace).iter().try_for_each(|line| output.line(line))
 }
 
-fn trace_lines(topic: &str, offset: u64, traced: &MessageTrace) -> Vec<String> {
-    let mut lines = match &traced.message {
+fn trace_lines(topic: &str, offset: u64, trace: &MessageTrace) -> Vec<String> {
+    let mut lines = match &trace.message {
         Some(stored) => vec![
             message_line(topic, offset, &stored.message),
             format!("stored         {}", time::format_millis(stored.timestamp.get())),
-            format!("entry          {} of group {}", traced.index, traced.group),
+            format!("entry          {} of group {}", trace.index, trace.group),
         ],
         None => vec![format!("{topic}@{offset}  is no longer retained")],
     };
-    lines.push(match traced.history_since.get() {
+    lines.push(match trace.history_since.get() {
         0 => "history        complete".to_owned(),
         since => format!("history        only since {}", time::format_millis(since)),
     });
-    lines.extend(
-        traced.routes.iter().map(|route| format!("{:<14} {}", route.subscription, route_text(route))),
-    );
+    lines
+        .extend(trace.routes.iter().map(|route| format!("{:<14} {}", route.subscription, route_text(route))));
     lines
 }
 
@@ -130,9 +132,9 @@ fn route_text(route: &TraceRoute) -> String {
     let current = match route.outcome {
         v1::TraceOutcome::Unsettled => {
             let status = |(position, attempts, state): &(u64, u32, PeekedState)| {
-                let what =
+                let label =
                     if matches!(state, PeekedState::Dead { .. }) { "dead letter" } else { "at position" };
-                format!("{what} {position}, {}", state_text(*attempts, state))
+                format!("{label} {position}, {}", state_text(*attempts, state))
             };
             route.statuses.iter().map(status).collect::<Vec<_>>().join("; ")
         }
@@ -141,41 +143,43 @@ fn route_text(route: &TraceRoute) -> String {
         v1::TraceOutcome::NoRecord => "settled before the history begins, or never routed".to_owned(),
         v1::TraceOutcome::Unknown | v1::TraceOutcome::Unspecified => "unknown".to_owned(),
     };
-    let finished = route.history.iter().map(ended_text);
+    let finished = route.history.iter().map(finish_text);
     let events =
         finished.chain(Some(current).filter(|current| !current.is_empty())).collect::<Vec<_>>().join("; ");
-    let again =
+    let backfill_note =
         if route.backfill_pending && !route.statuses.is_empty() { "; will be routed again" } else { "" };
     let filters = if route.filters.is_empty() {
         String::new()
     } else {
         format!(" (selected by {})", route.filters.join(" "))
     };
-    format!("{events}{again}{filters}")
+    format!("{events}{backfill_note}{filters}")
 }
 
-fn ended_text(ended: &v1::FinishRecord) -> String {
-    let how = match ended.outcome() {
-        v1::FinishOutcome::DeadLettered if ended.dead_letter_topic.is_empty() => {
-            format!("dead-lettered ({})", ended.reason)
+/// Describes how and when a message left a subscription.
+fn finish_text(record: &v1::FinishRecord) -> String {
+    let outcome = match record.outcome() {
+        v1::FinishOutcome::DeadLettered if record.dead_letter_topic.is_empty() => {
+            format!("dead-lettered ({})", record.reason)
         }
         v1::FinishOutcome::DeadLettered => {
             format!(
                 "dead-lettered ({}) to {}@{}",
-                ended.reason, ended.dead_letter_topic, ended.dead_letter_offset
+                record.reason, record.dead_letter_topic, record.dead_letter_offset
             )
         }
-        v1::FinishOutcome::Dropped => format!("dropped ({})", ended.reason),
-        how => ended_name(how).to_owned(),
+        v1::FinishOutcome::Dropped => format!("dropped ({})", record.reason),
+        outcome => finish_name(outcome).to_owned(),
     };
-    let by =
-        if ended.consumer.is_empty() { String::new() } else { format!(" by consumer {}", ended.consumer) };
-    let attempt = if ended.attempts > 0 { format!(" in attempt {}", ended.attempts) } else { String::new() };
-    format!("{how} at {}{attempt}{by}", time::format_millis(ended.at_ms))
+    let consumer =
+        if record.consumer.is_empty() { String::new() } else { format!(" by consumer {}", record.consumer) };
+    let attempt =
+        if record.attempts > 0 { format!(" in attempt {}", record.attempts) } else { String::new() };
+    format!("{outcome} at {}{attempt}{consumer}", time::format_millis(record.at_ms))
 }
 
-fn ended_name(how: v1::FinishOutcome) -> &'static str {
-    match how {
+fn finish_name(outcome: v1::FinishOutcome) -> &'static str {
+    match outcome {
         v1::FinishOutcome::Acked => "acked",
         v1::FinishOutcome::Expired => "expired",
         v1::FinishOutcome::DeadLettered => "dead_lettered",
@@ -185,25 +189,25 @@ fn ended_name(how: v1::FinishOutcome) -> &'static str {
     }
 }
 
-fn ended_document(ended: &v1::FinishRecord) -> Value {
+fn finish_document(record: &v1::FinishRecord) -> Value {
     let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let to = text(&ended.dead_letter_topic);
+    let target_topic = text(&record.dead_letter_topic);
     json!({
-        "how": ended_name(ended.outcome()),
-        "reason": text(&ended.reason),
-        "dead_letter_offset": to.as_ref().map(|_| ended.dead_letter_offset),
-        "dead_letter_topic": to,
-        "attempts": ended.attempts,
-        "consumer": text(&ended.consumer),
-        "at_ms": ended.at_ms,
+        "how": finish_name(record.outcome()),
+        "reason": text(&record.reason),
+        "dead_letter_offset": target_topic.as_ref().map(|_| record.dead_letter_offset),
+        "dead_letter_topic": target_topic,
+        "attempts": record.attempts,
+        "consumer": text(&record.consumer),
+        "at_ms": record.at_ms,
     })
 }
 
-fn trace_document(topic: &str, offset: u64, traced: &MessageTrace) -> Value {
-    let message = traced.message.as_ref().map(|stored| {
+fn trace_document(topic: &str, offset: u64, trace: &MessageTrace) -> Value {
+    let message = trace.message.as_ref().map(|stored| {
         Value::Object(message_document(topic, stored.offset, stored.timestamp.get(), &stored.message))
     });
-    let routes = traced.routes.iter().map(|route| {
+    let routes = trace.routes.iter().map(|route| {
         let statuses = route
             .statuses
             .iter()
@@ -214,16 +218,16 @@ fn trace_document(topic: &str, offset: u64, traced: &MessageTrace) -> Value {
             "outcome": outcome_name(route.outcome),
             "statuses": statuses.collect::<Vec<_>>(),
             "ahead": route.backfill_pending,
-            "ended": route.history.iter().map(ended_document).collect::<Vec<_>>(),
+            "ended": route.history.iter().map(finish_document).collect::<Vec<_>>(),
         })
     });
     json!({
         "topic": topic,
         "offset": offset,
         "message": message,
-        "group": traced.group,
-        "index": Some(traced.index).filter(|_| traced.message.is_some()),
-        "remembers_since_ms": traced.history_since.get(),
+        "group": trace.group,
+        "index": Some(trace.index).filter(|_| trace.message.is_some()),
+        "remembers_since_ms": trace.history_since.get(),
         "routes": routes.collect::<Vec<_>>(),
     })
 }
@@ -261,7 +265,7 @@ fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
 }
 
 fn state_text(attempts: u32, state: &PeekedState) -> String {
-    let what = match state {
+    let label = match state {
         PeekedState::Ready => "ready".to_owned(),
         PeekedState::Delayed { until } => format!("delayed until {}", time::format_millis(until.get())),
         PeekedState::Leased { consumer, node, until } => {
@@ -277,7 +281,7 @@ fn state_text(attempts: u32, state: &PeekedState) -> String {
         }
         PeekedState::Unknown => "in a state unknown to this version of quorate".to_owned(),
     };
-    format!("{what}, attempts {attempts}")
+    format!("{label}, attempts {attempts}")
 }
 
 #[cfg(test)]
@@ -316,7 +320,7 @@ mod tests {
         };
         let message = Message::new("a book").subject("7.paid");
         let stored = StoredMessage { offset: 3, shard: 0, timestamp: Millis::new(1_000), message };
-        let traced = MessageTrace {
+        let trace = MessageTrace {
             message: Some(stored),
             group: 1,
             index: 8,
@@ -331,7 +335,7 @@ mod tests {
             ],
         };
         assert_eq!(
-            trace_lines("orders", 3, &traced).join("\n"),
+            trace_lines("orders", 3, &trace).join("\n"),
             "orders@3  7.paid  a book\n\
              stored         1970-01-01T00:00:01.000Z\n\
              entry          8 of group 1\n\
@@ -341,14 +345,14 @@ mod tests {
              billing        acked at 1970-01-01T00:00:01.200Z in attempt 2 by consumer 4.9; \
              dropped (backlog_full) at 1970-01-01T00:00:01.400Z (selected by #)"
         );
-        let document = trace_document("orders", 3, &traced);
+        let document = trace_document("orders", 3, &trace);
         assert_eq!(document["message"]["payload"], "a book");
         assert_eq!(document["routes"][0]["statuses"][0]["state"], "leased");
         assert_eq!(document["routes"][0]["statuses"][0]["until_ms"], 1_500);
         assert_eq!(document["routes"][1]["outcome"], "gone");
         let ended = &document["routes"][2]["ended"];
         assert_eq!((&ended[0]["how"], &ended[1]["reason"]), (&json!("acked"), &json!("backlog_full")));
-        let gone = MessageTrace { message: None, index: 0, ..traced };
+        let gone = MessageTrace { message: None, index: 0, ..trace };
         assert_eq!(trace_document("orders", 3, &gone)["index"], Value::Null);
     }
 }

@@ -1,7 +1,7 @@
 //! `quorate move`: moves messages from a subscription to a topic, exactly once.
 //!
-//! Each message is published and acked in one commit. A message that the topic refuses stays leased until the command
-//! ends, so that the command does not receive it again and again.
+//! Each message is published and acked in one commit. A message that the topic refuses is *held*: it stays leased until
+//! the command ends, so that the command does not receive it repeatedly.
 
 use crate::args::ClientArgs;
 use crate::clients::connect;
@@ -60,8 +60,8 @@ pub(crate) struct MoveArgs {
 impl MoveArgs {
     /// Returns the maximum number of messages in progress.
     fn in_flight_max(&self) -> u32 {
-        let wanted = self.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
-        self.credit.min(wanted)
+        let count_max = self.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
+        self.credit.min(count_max)
     }
 }
 
@@ -95,7 +95,7 @@ impl MoveStats {
     }
 
     /// Returns the number of refused messages that are held on a shard.
-    fn held_on(&self, shard: u32) -> u32 {
+    fn held_count(&self, shard: u32) -> u32 {
         self.held.get(&shard).map_or(0, |held| u32::try_from(held.len()).unwrap_or(u32::MAX))
     }
 }
@@ -111,26 +111,26 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
         return Ok(());
     };
     let publisher = client.publisher(PublisherOptions::default());
-    let mut moved = MoveStats::default();
-    let moving = move_messages(&args, &mut consumer, &publisher, &mut moved);
+    let mut stats = MoveStats::default();
+    let moving = move_messages(&args, &mut consumer, &publisher, &mut stats);
     let result = signals.cancel_on_signal(moving).await.unwrap_or(Ok(()));
     signals.exit_on_next();
     // Messages in flight are committed; the rest return to the queue.
     publisher.flush().await;
     // Release instead of nack: a refusal by the target topic must not count as a failed attempt.
-    moved.held.values().flat_map(BTreeMap::values).for_each(|delivery| drop(delivery.release()));
+    stats.held.values().flat_map(BTreeMap::values).for_each(|delivery| drop(delivery.release()));
     consumer.close().await;
     result?;
-    let MoveStats { moved: count, stale, unknown, refused, refusal, .. } = &moved;
+    let MoveStats { moved: count, stale, unknown, refused, refusal, .. } = &stats;
     output.result(
         format!(
             "moved {}; {refused} refused, {stale} redelivered before the commit, {unknown} with unknown outcome", counted(*count, "message")
         ),
-        &moved,
+        &stats,
     )?;
     let Some(refusal) = refusal else { return Ok(()) };
     let held_max = Limits::default().credit_max;
-    let stopped_early = match moved.held.keys().any(|shard| moved.held_on(*shard) >= held_max) {
+    let stopped_early = match stats.held.keys().any(|shard| stats.held_count(*shard) >= held_max) {
         true => format!(", and the command stopped because it can skip at most {held_max} per shard"),
         false => String::new(),
     };
@@ -145,24 +145,24 @@ async fn move_messages(
     args: &MoveArgs,
     consumer: &mut Consumer,
     publisher: &Publisher,
-    moved: &mut MoveStats,
+    stats: &mut MoveStats,
 ) -> Result<(), Failure> {
     let mut committing = FuturesUnordered::new();
-    let mut taken = 0;
+    let mut accepted_count = 0;
     let mut idle_since = Instant::now();
     let credits: BTreeMap<u32, u32> =
         consumer.attachments().map(|a| a.borrow().clone()).map(|a| (a.shard, a.credit)).collect();
-    while args.count.is_none_or(|count| moved.moved < count) {
-        let may_take = args.count.is_none_or(|count| taken < count);
+    while args.count.is_none_or(|count| stats.moved < count) {
+        let may_take = args.count.is_none_or(|count| accepted_count < count);
         tokio::select! {
             biased;
             Some((delivery, outcome)) = committing.next(), if !committing.is_empty() => {
                 idle_since = Instant::now();
                 let shard = Delivery::shard(&delivery);
-                if !record_outcome(delivery, outcome, moved)? {
-                    taken -= 1;
-                    // Each held message uses up credit, so the credit grows with them as far as it can.
-                    let held = moved.held_on(shard);
+                if !record_outcome(delivery, outcome, stats)? {
+                    accepted_count -= 1;
+                    // Each held message uses one unit of the consumer's credit, so raise the credit, up to its limit.
+                    let held = stats.held_count(shard);
                     if held >= Limits::default().credit_max {
                         return Ok(());
                     }
@@ -172,7 +172,7 @@ async fn move_messages(
             next = consumer.next(), if may_take => {
                 let Some(delivery) = next else { return Ok(()) };
                 let delivery = delivery?;
-                taken += 1;
+                accepted_count += 1;
                 idle_since = Instant::now();
                 let message = strip_dead_letter_headers(&delivery.message, &args.topic);
                 let commit = Commit::new().ack(&delivery).publish(&args.topic, message).must_store();
@@ -192,12 +192,12 @@ async fn move_messages(
     Ok(())
 }
 
-/// Returns the message to publish to the topic `to`. A dead letter that returns to its original topic loses its
+/// Returns the message to publish to `target_topic`. A dead letter that returns to its original topic loses its
 /// dead-letter headers. In any other topic, it keeps these headers, which explain why it failed.
-fn strip_dead_letter_headers(message: &Message, to: &str) -> Message {
+fn strip_dead_letter_headers(message: &Message, target_topic: &str) -> Message {
     let mut message = message.clone();
     let is_original_topic = |(name, value): &(String, Bytes)| {
-        name == "quorate-dead-letter-topic" && value.as_ref() == to.as_bytes()
+        name == "quorate-dead-letter-topic" && value.as_ref() == target_topic.as_bytes()
     };
     if message.headers.iter().any(is_original_topic) {
         message.headers.retain(|(name, _)| !name.starts_with("quorate-dead-letter-"));
@@ -209,16 +209,16 @@ fn strip_dead_letter_headers(message: &Message, to: &str) -> Message {
 fn record_outcome<T>(
     delivery: Delivery,
     outcome: Result<T, PublishError>,
-    moved: &mut MoveStats,
+    stats: &mut MoveStats,
 ) -> Result<bool, Failure> {
     match outcome {
         Ok(_) => {
-            moved.moved += 1;
+            stats.moved += 1;
             return Ok(true);
         }
-        Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => moved.stale += 1,
+        Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => stats.stale += 1,
         Err(PublishError::Refused(refusal)) if affects_only_one_message(refusal.reason) => {
-            moved.hold(delivery, refusal)
+            stats.hold(delivery, refusal)
         }
         Err(error @ (PublishError::Refused(_) | PublishError::Closed)) => return Err(error.into()),
         Err(
@@ -229,7 +229,7 @@ fn record_outcome<T>(
         ) => {
             // If the commit did succeed, this nack has no effect.
             drop(delivery.nack());
-            moved.unknown += 1;
+            stats.unknown += 1;
         }
     }
     Ok(false)

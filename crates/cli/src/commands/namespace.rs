@@ -63,14 +63,14 @@ pub(crate) async fn run(args: NamespaceArgs, output: Output) -> Result<(), Failu
             output.result(format!("namespace {name} is ready"), &document(&namespace))
         }
         NamespaceCommand::List { client } => {
-            let all = connect(&client).await?.namespaces().await?;
+            let namespaces = connect(&client).await?.namespaces().await?;
             let row = |n: &v1::Namespace| {
-                vec![n.name.clone(), n.groups.len().to_string(), groups(n), state(n).to_owned()]
+                vec![n.name.clone(), n.groups.len().to_string(), format_groups(n), state_name(n).to_owned()]
             };
-            let documents: Vec<Value> = all.iter().map(document).collect();
+            let documents: Vec<Value> = namespaces.iter().map(document).collect();
             output.table(
                 &["NAMESPACE", "SHARDS", "GROUPS", "STATE"],
-                all.iter().map(row).collect(),
+                namespaces.iter().map(row).collect(),
                 &documents,
             )
         }
@@ -81,14 +81,14 @@ pub(crate) async fn run(args: NamespaceArgs, output: Output) -> Result<(), Failu
     }
 }
 
-fn state(namespace: &v1::Namespace) -> &'static str {
+fn state_name(namespace: &v1::Namespace) -> &'static str {
     if namespace.restoring { "restoring" } else { "open" }
 }
 
-fn groups(namespace: &v1::Namespace) -> String {
+fn format_groups(namespace: &v1::Namespace) -> String {
     namespace.groups.iter().map(u64::to_string).collect::<Vec<_>>().join(",")
 }
 
 fn document(namespace: &v1::Namespace) -> Value {
-    json!({ "namespace": namespace.name, "id": namespace.id, "groups": namespace.groups, "state": state(namespace) })
+    json!({ "namespace": namespace.name, "id": namespace.id, "groups": namespace.groups, "state": state_name(namespace) })
 }

@@ -60,9 +60,9 @@ pub(crate) async fn run(args: ProducerArgs, output: Output) -> Result<(), Failur
         }
         ProducerCommand::Show { producer, client } => {
             let producer = connect(&client).await?.describe_producer(&producer).await?;
-            let [name, last, epoch, seen, until, group] = fields(&producer);
+            let [name, last_sequence, epoch, last_seen, expires, group] = fields(&producer);
             let text = format!(
-                "producer          {name}\nlast sequence     {last}\nepoch             {epoch}\nlast seen         {seen}\nexpires           {until}\ngroup             {group}"
+                "producer          {name}\nlast sequence     {last_sequence}\nepoch             {epoch}\nlast seen         {last_seen}\nexpires           {expires}\ngroup             {group}"
             );
             output.result(text, &document(&producer))
         }

@@ -12,7 +12,7 @@ use quorate_types::{Entropy, Shards};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Disables the free disk space limit, so that it cannot stop a trial. That limit has its own tests.
+/// Disables the free disk space limit, so that a nearly full disk cannot stop the test. That limit has its own tests.
 const NODE_ARGUMENTS: &[&str] = &["--disk-free-bytes-min=0"];
 
 const EXAMPLES: &str = "\
@@ -75,7 +75,8 @@ pub(crate) struct ProveArgs {
 }
 
 impl ProveArgs {
-    /// Workers write their logs into `directory`; without one, their logs are discarded.
+    /// Returns the options of the trial (one run of the test). The workers of `--exactly-once` write their logs into
+    /// `directory`; without one, their logs are discarded.
     fn options(&self, directory: Option<&Path>, seed: u64) -> TrialOptions {
         TrialOptions {
             workers: self.exactly_once.then(|| (directory.map(Path::to_owned), seed)),
@@ -96,12 +97,13 @@ pub(crate) async fn run(args: ProveArgs, output: Output) -> Result<(), Failure> 
     signals.cancel_on_signal(proving).await.unwrap_or(Err(Failure::Interrupted))
 }
 
+/// Runs the test with faults, on a temporary cluster.
 async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     let seed = args.seed.unwrap_or_else(|| OsEntropy.next_u64() % 1_000_000);
     output.note(format!("seed {seed}: three nodes, {} s of kills and pauses", args.duration.as_secs()));
-    let starting = output.spinner("starting three nodes");
+    let spinner = output.spinner("starting three nodes");
     let mut cluster = TempCluster::start(3, args.dir.as_deref(), NODE_ARGUMENTS).await?;
-    starting.finish_and_clear();
+    spinner.finish_and_clear();
     let directory = cluster.directory().to_owned();
     let options = args.options(Some(&directory), seed);
     let trial = Trial::new(
@@ -113,14 +115,15 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
     let report = trial.run(Some(nemesis)).await;
     let keep = args.keep || !report.as_ref().is_ok_and(|r| r.passed);
-    if let Some(kept) = cluster.stop(keep).await? {
-        output.note(format!("data, logs and faults.log are in {}", kept.display()));
+    if let Some(kept_directory) = cluster.stop(keep).await? {
+        output.note(format!("data, logs and faults.log are in {}", kept_directory.display()));
     }
     let mut report = report?;
     report.seed = Some(seed);
     print_verdict(&report, output)
 }
 
+/// Runs the test without faults, on the running cluster from `--nodes`.
 async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     output.note(format!("auditing {} for {} s", args.nodes.join(", "), args.duration.as_secs()));
     // An audit needs no files. The container image has no writable temporary directory.
@@ -142,8 +145,10 @@ async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
 fn print_verdict(report: &Report, output: Output) -> Result<(), Failure> {
     output.result(report.text(), report)?;
     if !report.passed {
-        let (lost, twice, order) = (report.lost, report.duplicates, report.out_of_order);
-        let text = format!("{lost} lost, {twice} duplicates, {order} out of order; see the report above");
+        let (lost, duplicates, out_of_order) = (report.lost, report.duplicates, report.out_of_order);
+        let text = format!(
+            "{lost} lost, {duplicates} duplicates, {out_of_order} out of order; see the report above"
+        );
         return Err(Failure::GuaranteeViolated(text));
     }
     if report.counts.confirmed == 0 {

@@ -22,7 +22,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, stdin};
 
 /// Maximum number of unconfirmed messages while more lines are read.
-const WINDOW: usize = 1_000;
+const WINDOW_MESSAGES: usize = 1_000;
 
 const EXAMPLES: &str = "\
 Returns when a majority of nodes has the message on disk.
@@ -193,8 +193,8 @@ impl Sender {
 impl PendingConfirm {
     /// Waits for the confirmation. Returns the sequence number (for a producer) and the receipt.
     ///
-    /// The receipt is `None` for a duplicate whose original result is no longer in the reply cache.
-    async fn confirmed(self) -> Result<(Option<u64>, Option<Receipt>), Failure> {
+    /// The receipt is `None` for a duplicate whose original result the cluster no longer stores.
+    async fn wait(self) -> Result<(Option<u64>, Option<Receipt>), Failure> {
         match self {
             Self::Message(confirmation) => Ok((None, Some(confirmation.await?))),
             Self::Numbered(sent) => {
@@ -217,21 +217,21 @@ async fn publish_one(
 ) -> Result<(), Failure> {
     let topic = &args.topic;
     let sent = args.publisher(client).await?.send(topic, args.message(payload)).await?;
-    let (sequence, receipt) = sent.confirmed().await?;
+    let (sequence, receipt) = sent.wait().await?;
     let Some(receipt) = receipt else {
         let text = "duplicate: this sequence number was already published; the message was not stored again";
         return output.result(text, &json!({ "topic": topic, "sequence": sequence, "duplicate": true }));
     };
-    let (at, outcome) = (format!("{topic}@{}", receipt.offset), outcome(&receipt));
+    let (location, outcome) = (format!("{topic}@{}", receipt.offset), outcome(&receipt));
     let text = match outcome {
-        "duplicate" => format!("duplicate: already stored at {at}; the message was not stored again"),
+        "duplicate" => format!("duplicate: already stored at {location}; the message was not stored again"),
         "discarded" => {
             format!(
                 "discarded: no subscription matched, and topic {topic} has no retention (offset {})",
                 receipt.offset
             )
         }
-        _ => format!("stored at {at}, {}", routing_text(&receipt)),
+        _ => format!("stored at {location}, {}", routing_text(&receipt)),
     };
     let document = json!({
         "sequence": sequence,
@@ -287,7 +287,7 @@ fn not_stored_text(duplicates: u64, discarded: u64) -> String {
         (discarded, "discarded: no subscription matched, and the topic has no retention"),
     ];
     let counts = counts.iter().filter(|(count, _)| *count > 0);
-    counts.map(|(count, what)| format!("; {count} {what}")).collect::<Vec<_>>().concat()
+    counts.map(|(count, label)| format!("; {count} {label}")).collect::<Vec<_>>().concat()
 }
 
 async fn publish_lines(
@@ -301,9 +301,9 @@ async fn publish_lines(
     let spinner = output.spinner("publishing");
     let mut lines = lines.split(b'\n');
     let mut unconfirmed = VecDeque::new();
-    let (mut count, mut first, mut last) = (0_u64, None, None);
+    let (mut stored_count, mut first_offset, mut last_offset) = (0_u64, None, None);
     let (mut duplicates, mut discarded, mut last_sequence) = (0_u64, 0_u64, None);
-    let mut confirmed = |(sequence, receipt): (Option<u64>, Option<Receipt>)| {
+    let mut record_confirm = |(sequence, receipt): (Option<u64>, Option<Receipt>)| {
         last_sequence = sequence;
         let Some(receipt) = receipt else {
             duplicates += 1;
@@ -315,11 +315,11 @@ async fn publish_lines(
             discarded += 1;
             return;
         } else {
-            count += 1;
+            stored_count += 1;
         }
-        first.get_or_insert(receipt.offset);
-        last = Some(receipt.offset);
-        spinner.set_message(format!("{count} confirmed"));
+        first_offset.get_or_insert(receipt.offset);
+        last_offset = Some(receipt.offset);
+        spinner.set_message(format!("{stored_count} confirmed"));
     };
     while let Some(line) = lines.next_segment().await.map_err(|e| unreadable(source, e))? {
         if !args.message_id.is_empty()
@@ -329,20 +329,20 @@ async fn publish_lines(
             return Err(Failure::Usage(text.to_owned()));
         }
         unconfirmed.push_back(publisher.send(&args.topic, args.message(line.into())).await?);
-        if unconfirmed.len() > WINDOW
+        if unconfirmed.len() > WINDOW_MESSAGES
             && let Some(oldest) = unconfirmed.pop_front()
         {
-            confirmed(oldest.confirmed().await?);
+            record_confirm(oldest.wait().await?);
         }
     }
     for confirmation in unconfirmed {
-        confirmed(confirmation.confirmed().await?);
+        record_confirm(confirmation.wait().await?);
     }
     spinner.finish_and_clear();
     let topic = &args.topic;
-    let text = match (first, last) {
-        (Some(first), Some(last)) if count > 0 => {
-            format!("{count} messages stored, {topic}@{first} to {topic}@{last}")
+    let text = match (first_offset, last_offset) {
+        (Some(first_offset), Some(last_offset)) if stored_count > 0 => {
+            format!("{stored_count} messages stored, {topic}@{first_offset} to {topic}@{last_offset}")
         }
         _ if duplicates > 0 => "no new messages".to_owned(),
         _ if discarded > 0 => "no messages stored".to_owned(),
@@ -351,10 +351,10 @@ async fn publish_lines(
     let text = text + &not_stored_text(duplicates, discarded);
     let document = json!({
         "topic": topic,
-        "messages": count,
+        "messages": stored_count,
         "discarded": discarded,
-        "first_offset": first,
-        "last_offset": last,
+        "first_offset": first_offset,
+        "last_offset": last_offset,
         "duplicates": duplicates,
         "last_sequence": last_sequence,
     });

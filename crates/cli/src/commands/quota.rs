@@ -70,7 +70,7 @@ struct QuotaTarget {
 }
 
 impl QuotaTarget {
-    fn of(self) -> Option<Scope> {
+    fn into_scope(self) -> Option<Scope> {
         self.of_namespace.map(Scope::Namespace).or(self.of_user.map(Scope::User))
     }
 }
@@ -78,26 +78,28 @@ impl QuotaTarget {
 pub(crate) async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
     match args.command {
         QuotaCommand::Set { of, messages_per_second, bytes_per_second, streams_max, client } => {
-            let quota = v1::Quota { scope: of.of(), messages_per_second, bytes_per_second, streams_max };
+            let quota =
+                v1::Quota { scope: of.into_scope(), messages_per_second, bytes_per_second, streams_max };
             connect(&client).await?.put_quota(quota.clone()).await?;
             output.result(format!("set the quota of {}", target_name(&quota)), &document(&quota))
         }
         QuotaCommand::List { client } => {
-            let all = connect(&client).await?.quotas().await?;
-            let shown = |bound: Option<u64>| bound.map_or_else(|| "-".to_owned(), |bound| bound.to_string());
+            let quotas = connect(&client).await?.quotas().await?;
+            let format_bound =
+                |bound: Option<u64>| bound.map_or_else(|| "-".to_owned(), |bound| bound.to_string());
             let row = |quota: &v1::Quota| {
                 let streams = quota.streams_max.map(u64::from);
                 let bounds = [quota.messages_per_second, quota.bytes_per_second, streams];
-                std::iter::once(target_name(quota)).chain(bounds.map(shown)).collect()
+                std::iter::once(target_name(quota)).chain(bounds.map(format_bound)).collect()
             };
-            let documents: Vec<Value> = all.iter().map(document).collect();
+            let documents: Vec<Value> = quotas.iter().map(document).collect();
             let header = ["APPLIES TO", "MESSAGES/S", "BYTES/S", "STREAMS"];
-            output.table(&header, all.iter().map(row).collect(), &documents)
+            output.table(&header, quotas.iter().map(row).collect(), &documents)
         }
         QuotaCommand::Delete { of, client } => {
-            let quota = v1::Quota { scope: of.of(), ..Default::default() };
-            if let Some(of) = quota.scope.clone() {
-                connect(&client).await?.delete_quota(of).await?;
+            let quota = v1::Quota { scope: of.into_scope(), ..Default::default() };
+            if let Some(scope) = quota.scope.clone() {
+                connect(&client).await?.delete_quota(scope).await?;
             }
             output.result(format!("{} now has no quota", target_name(&quota)), &document(&quota))
         }

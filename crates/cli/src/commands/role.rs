@@ -106,12 +106,17 @@ fn admin_role() -> v1::UserRole {
 fn parse_grant(text: &str) -> Result<v1::Grant, String> {
     let (permissions, scope) = text.split_once('@').unwrap_or((text, ""));
     let (namespace, names) = scope.split_once(':').unwrap_or((scope, ""));
-    let or = |text: &str, default: &str| if text.is_empty() { default.to_owned() } else { text.to_owned() };
+    let or_default =
+        |text: &str, default: &str| if text.is_empty() { default.to_owned() } else { text.to_owned() };
     let permissions: Vec<String> = permissions.split(',').map(str::to_owned).collect();
     if permissions.iter().any(String::is_empty) {
         return Err("expected PERMISSIONS@NAMESPACE:NAMES, such as publish,consume@shop:orders.#".to_owned());
     }
-    Ok(v1::Grant { permissions, namespace: or(namespace, "default"), name_filter: or(names, "#") })
+    Ok(v1::Grant {
+        permissions,
+        namespace: or_default(namespace, "default"),
+        name_filter: or_default(names, "#"),
+    })
 }
 
 fn format_grants(role: &v1::UserRole) -> Vec<String> {

@@ -10,7 +10,8 @@ use quorate_node::{Environment, Node};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A node must exit within 10 s of a signal. The remaining 500 ms are for the exit of the process itself.
+/// Time limit for a graceful shutdown. A node must exit within 10 s of a signal, and the remaining 500 ms are for the
+/// exit of the process itself.
 const STOP_WITHIN: Duration = Duration::from_millis(9_500);
 
 const EXAMPLES: &str = "\
@@ -86,14 +87,14 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
 /// Runs the node until a signal arrives, the parent process exits or the node fails.
 async fn run_until_stopped(node: Node, signals: Signals, exit_with_parent: bool) -> Result<(), Failure> {
     let mut failed = node.failed();
-    let ended = tokio::select! {
+    let stop_reason = tokio::select! {
         biased;
         failure = failed.wait_for(Option::is_some) => Err(failure.ok().and_then(|f| f.clone())),
         signal = signals.wait() => Ok(signal),
         () = wait_for_parent_exit(exit_with_parent) => Ok("parent process exited"),
     };
     signals.exit_on_next();
-    match ended {
+    match stop_reason {
         Ok(cause) => {
             tracing::info!(cause, "stopping");
             node.shutdown(STOP_WITHIN).await;

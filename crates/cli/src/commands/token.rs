@@ -125,10 +125,10 @@ fn key_id(pair: &Ed25519KeyPair) -> String {
 fn sign_token(create: &Create) -> Result<String, Failure> {
     let user = UserName::parse(&create.subject).map_err(|error| Failure::Usage(error.to_string()))?;
     let pair = read_signing_key(&create.key_file)?;
-    let now = SystemClock.now().get() / 1_000;
+    let now_seconds = SystemClock.now().get() / 1_000;
     let mut claims = json!({
         "iss": create.issuer, "aud": create.audience, "sub": user.as_str(),
-        "iat": now, "exp": now.saturating_add(create.valid.as_secs()),
+        "iat": now_seconds, "exp": now_seconds.saturating_add(create.valid.as_secs()),
     });
     if !create.roles.is_empty()
         && let Some(claims) = claims.as_object_mut()

@@ -142,24 +142,24 @@ struct Settings {
 }
 
 impl From<Settings> for TopicSettings {
-    fn from(given: Settings) -> Self {
+    fn from(args: Settings) -> Self {
         let mut settings = Self::default();
-        if let Some(OrNone(value)) = given.retention_age {
+        if let Some(OrNone(value)) = args.retention_age {
             settings.retention_age(value);
         }
-        if let Some(OrNone(value)) = given.retention_bytes {
+        if let Some(OrNone(value)) = args.retention_bytes {
             settings.retention_bytes(value);
         }
-        if let Some(OrNone(value)) = given.ttl {
+        if let Some(OrNone(value)) = args.ttl {
             settings.ttl(value);
         }
-        if let Some(OrNone(value)) = given.alternate_topic {
+        if let Some(OrNone(value)) = args.alternate_topic {
             settings.alternate_topic(value.as_deref());
         }
-        if let Some(value) = given.compact {
+        if let Some(value) = args.compact {
             settings.compacted(value);
         }
-        if let Some(OrNone(value)) = given.message_id_window {
+        if let Some(OrNone(value)) = args.message_id_window {
             settings.message_id_window(value);
         }
         settings
@@ -251,9 +251,9 @@ async fn list(client: &Client, output: Output) -> Result<(), Failure> {
 }
 
 async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
-    let described = client.describe_topic(name).await?;
-    let topic = described.topic.unwrap_or_default();
-    let bindings = &described.bindings;
+    let description = client.describe_topic(name).await?;
+    let topic = description.topic.unwrap_or_default();
+    let bindings = &description.bindings;
     let mut text = format!(
         "topic        {}\npublished    {}\nretained     {} messages, {} bytes, from offset {}\nunrouted     {}\nretention    {}\ntime to live {}\ngroup        {}",
         topic.name,
@@ -262,14 +262,14 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
         topic.bytes,
         topic.first_offset,
         topic.unrouted,
-        retention(&topic),
-        ttl(&topic),
-        groups(&topic)
+        format_retention(&topic),
+        format_ttl(&topic),
+        format_groups(&topic)
     );
     for binding in bindings {
         text += &format!("\nbinding      {} -> {}", binding_text(binding), binding.subscription);
     }
-    for binding in &described.topic_bindings {
+    for binding in &description.topic_bindings {
         text += &format!("\nbinding      {} -> topic {}", binding.filter, binding.to);
     }
     if topic.config.as_ref().is_some_and(|config| config.compacted) {
@@ -282,16 +282,16 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     if let Some(to) = alternate(&topic) {
         text += &format!("\nunmatched    -> topic {to}");
     }
-    for part in &topic.shards {
+    for shard in &topic.shards {
         text += &format!(
             "\nshard {:<7}published {}, retained {} messages, {} bytes, from offset {}, group {}",
-            part.shard, part.next_offset, part.messages, part.bytes, part.first_offset, part.group
+            shard.shard, shard.next_offset, shard.messages, shard.bytes, shard.first_offset, shard.group
         );
     }
     let mut document = document(&topic);
     document["bindings"] = bindings_document(bindings);
     let topic_bindings =
-        described.topic_bindings.iter().map(|b| forwarding_document(&b.from, &b.to, &b.filter));
+        description.topic_bindings.iter().map(|b| forwarding_document(&b.from, &b.to, &b.filter));
     document["topic_bindings"] = topic_bindings.collect();
     output.result(text, &document)
 }
@@ -303,17 +303,17 @@ fn row(topic: &v1::Topic) -> Vec<String> {
         topic.messages.to_string(),
         topic.bytes.to_string(),
         topic.unrouted.to_string(),
-        retention(topic),
-        groups(topic),
+        format_retention(topic),
+        format_groups(topic),
     ]
 }
 
 /// Formats the topic's Raft group, or all of its groups if the topic is spread over several shards.
-fn groups(topic: &v1::Topic) -> String {
+fn format_groups(topic: &v1::Topic) -> String {
     if topic.shards.is_empty() {
         return topic.group.to_string();
     }
-    topic.shards.iter().map(|part| part.group.to_string()).collect::<Vec<_>>().join(",")
+    topic.shards.iter().map(|shard| shard.group.to_string()).collect::<Vec<_>>().join(",")
 }
 
 fn alternate(topic: &v1::Topic) -> Option<&str> {
@@ -345,24 +345,24 @@ fn document(topic: &v1::Topic) -> Value {
     })
 }
 
-fn shard_document(part: &v1::TopicShard) -> Value {
+fn shard_document(shard: &v1::TopicShard) -> Value {
     json!({
-        "shard": part.shard,
-        "group": part.group,
-        "first_offset": part.first_offset,
-        "next_offset": part.next_offset,
-        "messages": part.messages,
-        "bytes": part.bytes,
-        "unrouted": part.unrouted,
+        "shard": shard.shard,
+        "group": shard.group,
+        "first_offset": shard.first_offset,
+        "next_offset": shard.next_offset,
+        "messages": shard.messages,
+        "bytes": shard.bytes,
+        "unrouted": shard.unrouted,
     })
 }
 
-fn ttl(topic: &v1::Topic) -> String {
+fn format_ttl(topic: &v1::Topic) -> String {
     let ttl = topic.config.as_ref().and_then(|config| config.ttl_ms).map(Duration::from_millis);
     ttl.map_or_else(|| "none".to_owned(), |ttl| humantime::format_duration(ttl).to_string())
 }
 
-fn retention(topic: &v1::Topic) -> String {
+fn format_retention(topic: &v1::Topic) -> String {
     let config = topic.config.clone().unwrap_or_default();
     let age = config.retention_ms.map(|ms| humantime::format_duration(Duration::from_millis(ms)).to_string());
     let bytes = config.retention_bytes.map(|bytes| format!("{bytes} bytes"));

@@ -101,12 +101,12 @@ impl Settings {
         config.auth = auth_config(auth);
         set(&mut config.session_timeout, limits.session_timeout_ms.map(Duration::from_millis));
         set(&mut config.operation_timeout, limits.operation_timeout_ms.map(Duration::from_millis));
-        set(&mut config.connection_bytes_max, size("connection_bytes_max", limits.connection_bytes_max)?);
-        set(&mut config.node_bytes_max, size("node_bytes_max", limits.node_bytes_max)?);
+        set(&mut config.connection_bytes_max, to_usize("connection_bytes_max", limits.connection_bytes_max)?);
+        set(&mut config.node_bytes_max, to_usize("node_bytes_max", limits.node_bytes_max)?);
         set(&mut config.disk_free_bytes_min, limits.disk_free_bytes_min);
         set(&mut config.memory_bytes_max, limits.memory_bytes_max);
-        set(&mut config.unread_bytes_max, size("unread_bytes_max", limits.unread_bytes_max)?);
-        set(&mut config.connections_max, size("connections_max", limits.connections_max)?);
+        set(&mut config.unread_bytes_max, to_usize("unread_bytes_max", limits.unread_bytes_max)?);
+        set(&mut config.connections_max, to_usize("connections_max", limits.connections_max)?);
         set(&mut config.compaction_bytes_min, limits.compaction_bytes_min);
         let raft = &mut config.consensus;
         set(&mut raft.heartbeat_interval, consensus.heartbeat_interval_ms.map(Duration::from_millis));
@@ -211,13 +211,14 @@ fn raw_tls(config: &TlsConfig) -> Tls {
     Tls { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names: Some(peer_names) }
 }
 
+/// Overwrites `setting` if a value was given, and otherwise keeps its default.
 fn set<T>(setting: &mut T, raw: Option<T>) {
     if let Some(value) = raw {
         *setting = value;
     }
 }
 
-fn size(what: &'static str, raw: Option<u64>) -> Result<Option<usize>, ConfigFailure> {
+fn to_usize(what: &'static str, raw: Option<u64>) -> Result<Option<usize>, ConfigFailure> {
     raw.map(|value| usize::try_from(value).map_err(|_| ConfigFailure::TooLarge { what, value })).transpose()
 }
 

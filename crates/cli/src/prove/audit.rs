@@ -1,5 +1,5 @@
-//! Checks the final state of the cluster: the topic's messages as read through every node, the counters of the
-//! subscriptions, and the state hashes of the replicas.
+//! Checks the state of the cluster at the end of `quorate prove`: the topic's messages as read through every node, the
+//! counters of the subscriptions, and the state hashes of the replicas of each Raft group.
 
 use super::verdict::Violations;
 use crate::failure::Failure;
@@ -41,7 +41,7 @@ pub(super) async fn wait_until_settled(
     subscription: &str,
     stall_timeout: Duration,
 ) -> Result<(), Failure> {
-    let mut last = (u64::MAX, Instant::now());
+    let mut last_change = (u64::MAX, Instant::now());
     loop {
         let described = client.describe_subscription(subscription).await?;
         let counters = described.subscription.and_then(|s| s.counters).unwrap_or_default();
@@ -49,9 +49,9 @@ pub(super) async fn wait_until_settled(
         if unsettled == 0 {
             return Ok(());
         }
-        if unsettled != last.0 {
-            last = (unsettled, Instant::now());
-        } else if last.1.elapsed() >= stall_timeout {
+        if unsettled != last_change.0 {
+            last_change = (unsettled, Instant::now());
+        } else if last_change.1.elapsed() >= stall_timeout {
             // The checker counts the missing messages as lost.
             return Ok(());
         }
@@ -72,11 +72,11 @@ pub(super) async fn check_consistency(
             violations.not_conserved += 1;
         }
     }
-    let since = Instant::now();
+    let started = Instant::now();
     loop {
-        let (differ, comparable) = compare_replicas(&client.status().await?.groups);
-        if differ > 0 || comparable || since.elapsed() >= CONVERGENCE_TIMEOUT {
-            violations.replicas_differ += differ;
+        let (diverged_groups, are_comparable) = compare_replicas(&client.status().await?.groups);
+        if diverged_groups > 0 || are_comparable || started.elapsed() >= CONVERGENCE_TIMEOUT {
+            violations.replicas_differ += diverged_groups;
             return Ok(());
         }
         sleep(POLL_INTERVAL).await;
@@ -102,20 +102,20 @@ fn adds_up(counters: &v1::SubscriptionCounters) -> bool {
 /// Returns the number of groups in which replicas have different states at the same log index, and whether all replicas
 /// of all groups could be compared.
 fn compare_replicas(groups: &[v1::Group]) -> (u64, bool) {
-    let mut differ = 0;
-    let mut comparable = true;
+    let mut diverged_groups = 0;
+    let mut are_comparable = true;
     for group in groups {
         let mut states: BTreeMap<u64, u64> = BTreeMap::new();
-        let known = group.replicas.iter().filter(|r| r.role() != v1::Role::Unknown);
-        let mut unequal = false;
-        for replica in known {
+        let reporting_replicas = group.replicas.iter().filter(|r| r.role() != v1::Role::Unknown);
+        let mut has_diverged = false;
+        for replica in reporting_replicas {
             let state = *states.entry(replica.applied_index).or_insert(replica.state_hash);
-            unequal |= state != replica.state_hash;
+            has_diverged |= state != replica.state_hash;
         }
-        differ += u64::from(unequal);
-        comparable &= states.len() == 1 && group.replicas.iter().all(|r| r.role() != v1::Role::Unknown);
+        diverged_groups += u64::from(has_diverged);
+        are_comparable &= states.len() == 1 && group.replicas.iter().all(|r| r.role() != v1::Role::Unknown);
     }
-    (differ, comparable)
+    (diverged_groups, are_comparable)
 }
 
 #[cfg(test)]

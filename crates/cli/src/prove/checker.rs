@@ -1,4 +1,5 @@
-//! Checks the events of a trial against the delivery guarantees: sends, confirms, deliveries, acks and the final read.
+//! Checks the events of a trial (one run of `quorate prove`) against the delivery guarantees. The events are sends,
+//! confirms, deliveries, acks and the final read of the topic.
 //!
 //! Each event is checked when it is recorded, in constant time. The checker stores only a few bytes per message.
 
@@ -24,25 +25,27 @@ pub(crate) enum Outcome {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ObservedDelivery {
     /// The message that was delivered.
-    pub(crate) key: MessageId,
+    pub(crate) id: MessageId,
     /// The message's offset in the topic.
     pub(crate) offset: u64,
     /// The delivery attempt, counted from 1.
     pub(crate) attempt: u32,
-    /// The attachment that received the message. Each attach has a new id, even if the same consumer reattaches.
+    /// The attachment (one connection of a consumer to its subscription) that received the message. A consumer that
+    /// reattaches gets a new id.
     pub(crate) attachment: u32,
 }
 
+/// The recorded state of one sent message.
 #[derive(Clone, Copy, Debug, Default)]
 struct Message {
     /// The offset at which the message was first seen, plus 1; 0 if it was not seen.
     offset_plus_one: u64,
     state: State,
-    read_back: bool,
-    stored_twice: bool,
+    is_read_back: bool,
+    is_stored_twice: bool,
     /// The offset in the workers' target topic, plus 1; 0 if the message was not moved.
-    moved: u64,
-    moved_twice: bool,
+    moved_offset_plus_one: u64,
+    is_moved_twice: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,13 +61,15 @@ enum State {
 #[derive(Clone, Copy, Debug, Default)]
 struct DeliveryState {
     /// The message's rank among the subscription's first deliveries, counted from 1; 0 if it was not delivered.
-    order: u32,
-    /// The highest attempt that was delivered. `attachment` received it.
+    rank: u32,
+    /// The highest attempt that was delivered.
     attempt: u32,
+    /// The attachment that received `attempt`.
     attachment: u32,
     /// The attempt whose ack was committed; 0 if no ack was committed.
-    acked: u32,
-    violated: bool,
+    acked_attempt: u32,
+    /// True if a delivery after the ack was already counted, so that each message counts once.
+    has_violation: bool,
 }
 
 #[derive(Debug)]
@@ -74,15 +79,17 @@ struct Subscription {
     first_deliveries: u32,
     /// Indexed by publisher, then by sequence number.
     delivered: Vec<Vec<DeliveryState>>,
-    confirmed_missing: u64,
+    /// Number of confirmed messages that this subscription has not delivered yet.
+    confirmed_undelivered: u64,
 }
 
 /// The state of all messages of one trial. Publishers and subscriptions are numbered from 0.
 #[derive(Debug)]
 pub(crate) struct Checker {
+    /// Indexed by publisher, then by sequence number.
     messages: Vec<Vec<Message>>,
     subscriptions: Vec<Subscription>,
-    /// The message that was seen at each offset. The offsets are dense, because only this trial uses the topic.
+    /// The message that was seen at each offset. A vector suffices, because only this trial uses the topic.
     offsets: Vec<Option<MessageId>>,
     counts: Counts,
     violations: Violations,
@@ -96,15 +103,15 @@ const OFFSET_SLACK: u64 = 1 << 20;
 const OFFSETS_PER_MESSAGE: u64 = 4 * Shards::MAX as u64;
 
 impl Checker {
-    /// Creates an empty checker. `exclusive` has one flag per subscription, which is true if it has one consumer at a
-    /// time.
+    /// Creates an empty checker. `exclusive` has one flag per subscription, which is true if that subscription has one
+    /// consumer at a time.
     #[must_use]
     pub(crate) fn new(publishers: usize, exclusive: &[bool]) -> Self {
         let subscription = |&exclusive: &bool| Subscription {
             exclusive,
             first_deliveries: 0,
             delivered: vec![Vec::new(); publishers],
-            confirmed_missing: 0,
+            confirmed_undelivered: 0,
         };
         Self {
             messages: vec![Vec::new(); publishers],
@@ -118,32 +125,32 @@ impl Checker {
     /// Records that a publisher is about to send its next message, and returns the id of that message.
     pub(crate) fn record_send(&mut self, publisher: u32) -> Option<MessageId> {
         let messages = self.messages.get_mut(usize::try_from(publisher).ok()?)?;
-        let key = MessageId { publisher, sequence: messages.len() as u64 };
+        let id = MessageId { publisher, sequence: messages.len() as u64 };
         messages.push(Message::default());
         self.counts.sent += 1;
-        Some(key)
+        Some(id)
     }
 
     /// Records the outcome of a publish. Only the first outcome of a message is counted.
-    pub(crate) fn record_outcome(&mut self, key: MessageId, outcome: Outcome) {
+    pub(crate) fn record_outcome(&mut self, id: MessageId, outcome: Outcome) {
         let state = match outcome {
             Outcome::Confirmed { .. } => State::Confirmed,
             Outcome::Refused => State::Refused,
             Outcome::Unknown => State::Unknown,
         };
-        let Some(message) = self.message(key) else { return };
-        let first_answer = message.state == State::Pending;
+        let Some(message) = self.message(id) else { return };
+        let is_first_outcome = message.state == State::Pending;
         message.state = state;
-        if !first_answer {
+        if !is_first_outcome {
             return;
         }
         match outcome {
             Outcome::Confirmed { offset } => {
                 self.counts.confirmed += 1;
-                self.record_offset(key, offset);
+                self.record_offset(id, offset);
                 for subscription in &mut self.subscriptions {
-                    if subscription.slot(key).is_some_and(|d| d.order == 0) {
-                        subscription.confirmed_missing += 1;
+                    if subscription.slot(id).is_some_and(|d| d.rank == 0) {
+                        subscription.confirmed_undelivered += 1;
                     }
                 }
             }
@@ -153,79 +160,79 @@ impl Checker {
     }
 
     /// Records a delivery to a consumer of `subscription`.
-    pub(crate) fn record_delivery(&mut self, subscription: usize, seen: ObservedDelivery) {
+    pub(crate) fn record_delivery(&mut self, subscription: usize, delivery: ObservedDelivery) {
         self.counts.delivered += 1;
-        let Some(message) = self.message(seen.key) else {
+        let Some(message) = self.message(delivery.id) else {
             self.violations.corrupt += 1;
             return;
         };
-        let confirmed = message.state == State::Confirmed;
-        self.record_offset(seen.key, seen.offset);
+        let is_confirmed = message.state == State::Confirmed;
+        self.record_offset(delivery.id, delivery.offset);
         let Some(subscription) = self.subscriptions.get_mut(subscription) else { return };
-        let order = subscription.first_deliveries + 1;
-        let Some(slot) = subscription.slot(seen.key) else { return };
-        if slot.order == 0 {
-            slot.order = order;
-            subscription.first_deliveries = order;
-            if confirmed {
-                subscription.confirmed_missing -= 1;
+        let rank = subscription.first_deliveries + 1;
+        let Some(slot) = subscription.slot(delivery.id) else { return };
+        if slot.rank == 0 {
+            slot.rank = rank;
+            subscription.first_deliveries = rank;
+            if is_confirmed {
+                subscription.confirmed_undelivered -= 1;
             }
         } else {
             self.counts.redelivered += 1;
         }
-        let Some(slot) = subscription.slot(seen.key) else { return };
-        if slot.attempt == seen.attempt && slot.attachment != seen.attachment {
+        let Some(slot) = subscription.slot(delivery.id) else { return };
+        if slot.attempt == delivery.attempt && slot.attachment != delivery.attachment {
             self.violations.leased_twice += 1;
         }
         // If the acked attempt arrives on another attachment, the check above has counted it. If it arrives on the same
         // attachment, or a newer attempt arrives, the message was redelivered after its ack.
-        let again = slot.acked != 0
-            && (seen.attempt > slot.acked
-                || (seen.attempt == slot.acked && seen.attachment == slot.attachment));
-        if again && !slot.violated {
-            slot.violated = true;
+        let is_after_ack = slot.acked_attempt != 0
+            && (delivery.attempt > slot.acked_attempt
+                || (delivery.attempt == slot.acked_attempt && delivery.attachment == slot.attachment));
+        if is_after_ack && !slot.has_violation {
+            slot.has_violation = true;
             self.violations.delivered_after_ack += 1;
         }
-        if seen.attempt >= slot.attempt {
-            (slot.attempt, slot.attachment) = (seen.attempt, seen.attachment);
+        if delivery.attempt >= slot.attempt {
+            (slot.attempt, slot.attachment) = (delivery.attempt, delivery.attachment);
         }
     }
 
     /// Records that the cluster has committed the ack of this attempt.
-    pub(crate) fn record_ack(&mut self, subscription: usize, key: MessageId, attempt: u32) {
-        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(key)) else { return };
-        if slot.acked == 0 {
+    pub(crate) fn record_ack(&mut self, subscription: usize, id: MessageId, attempt: u32) {
+        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(id)) else { return };
+        if slot.acked_attempt == 0 {
             self.counts.acked += 1;
         }
-        slot.acked = attempt;
+        slot.acked_attempt = attempt;
         // A newer attempt was delivered before the ack was confirmed. The cluster must not do both.
-        if slot.attempt > attempt && !slot.violated {
-            slot.violated = true;
+        if slot.attempt > attempt && !slot.has_violation {
+            slot.has_violation = true;
             self.violations.delivered_after_ack += 1;
         }
     }
 
     /// Records that the final read found this message at this offset.
-    pub(crate) fn record_stored(&mut self, key: MessageId, offset: u64) {
-        match self.message(key) {
-            Some(message) => message.read_back = true,
+    pub(crate) fn record_stored(&mut self, id: MessageId, offset: u64) {
+        match self.message(id) {
+            Some(message) => message.is_read_back = true,
             None => self.violations.corrupt += 1,
         }
-        self.record_offset(key, offset);
+        self.record_offset(id, offset);
     }
 
     /// Records that the final read found this message in the workers' target topic. The topic may be read several
     /// times.
-    pub(crate) fn record_moved(&mut self, key: MessageId, offset: u64) {
-        let Some(message) = self.message(key) else {
+    pub(crate) fn record_moved(&mut self, id: MessageId, offset: u64) {
+        let Some(message) = self.message(id) else {
             self.violations.corrupt += 1;
             return;
         };
-        if message.moved == 0 {
-            message.moved = offset.saturating_add(1);
+        if message.moved_offset_plus_one == 0 {
+            message.moved_offset_plus_one = offset.saturating_add(1);
             self.counts.moved += 1;
-        } else if message.moved != offset.saturating_add(1) && !message.moved_twice {
-            message.moved_twice = true;
+        } else if message.moved_offset_plus_one != offset.saturating_add(1) && !message.is_moved_twice {
+            message.is_moved_twice = true;
             self.violations.moved_twice += 1;
         }
     }
@@ -238,7 +245,7 @@ impl Checker {
     /// Returns the number of confirmed messages that are not delivered yet, summed over all subscriptions.
     #[must_use]
     pub(crate) fn outstanding(&self) -> u64 {
-        self.subscriptions.iter().map(|s| s.confirmed_missing).sum()
+        self.subscriptions.iter().map(|s| s.confirmed_undelivered).sum()
     }
 
     /// Returns the counts so far.
@@ -260,14 +267,18 @@ impl Checker {
         let mut violations = self.violations.clone();
         for message in self.messages.iter().flatten() {
             match message.state {
-                State::Confirmed if !message.read_back => violations.lost_stored += 1,
-                State::Confirmed if has_workers && message.moved == 0 => violations.lost_unmoved += 1,
-                State::Refused if message.offset_plus_one + message.moved != 0 => violations.phantom += 1,
+                State::Confirmed if !message.is_read_back => violations.lost_stored += 1,
+                State::Confirmed if has_workers && message.moved_offset_plus_one == 0 => {
+                    violations.lost_unmoved += 1
+                }
+                State::Refused if message.offset_plus_one + message.moved_offset_plus_one != 0 => {
+                    violations.phantom += 1
+                }
                 _ => {}
             }
         }
         for subscription in &self.subscriptions {
-            violations.lost_undelivered += subscription.confirmed_missing;
+            violations.lost_undelivered += subscription.confirmed_undelivered;
             if subscription.exclusive {
                 violations.out_of_order += count_out_of_order(&self.messages, subscription);
             }
@@ -275,19 +286,19 @@ impl Checker {
         (self.counts.clone(), violations)
     }
 
-    fn message(&mut self, key: MessageId) -> Option<&mut Message> {
-        let publisher = usize::try_from(key.publisher).ok()?;
-        self.messages.get_mut(publisher)?.get_mut(usize::try_from(key.sequence).ok()?)
+    fn message(&mut self, id: MessageId) -> Option<&mut Message> {
+        let publisher = usize::try_from(id.publisher).ok()?;
+        self.messages.get_mut(publisher)?.get_mut(usize::try_from(id.sequence).ok()?)
     }
 
     /// Records that a receipt, a delivery or a read showed the message at `offset`.
-    fn record_offset(&mut self, key: MessageId, offset: u64) {
+    fn record_offset(&mut self, id: MessageId, offset: u64) {
         let sent = self.counts.sent;
-        let Some(message) = self.message(key) else { return };
+        let Some(message) = self.message(id) else { return };
         if message.offset_plus_one == 0 {
             message.offset_plus_one = offset.saturating_add(1);
-        } else if message.offset_plus_one != offset.saturating_add(1) && !message.stored_twice {
-            message.stored_twice = true;
+        } else if message.offset_plus_one != offset.saturating_add(1) && !message.is_stored_twice {
+            message.is_stored_twice = true;
             self.violations.stored_twice += 1;
         }
         let index = (offset < OFFSETS_PER_MESSAGE * sent + OFFSET_SLACK)
@@ -301,17 +312,17 @@ impl Checker {
             self.offsets.resize(index + 1, None);
         }
         match self.offsets.get_mut(index) {
-            Some(Some(other)) if *other != key => self.violations.offset_clash += 1,
-            Some(slot) => *slot = Some(key),
+            Some(Some(other)) if *other != id => self.violations.offset_clash += 1,
+            Some(slot) => *slot = Some(id),
             None => {}
         }
     }
 }
 
 impl Subscription {
-    fn slot(&mut self, key: MessageId) -> Option<&mut DeliveryState> {
-        let slots = self.delivered.get_mut(usize::try_from(key.publisher).ok()?)?;
-        let index = usize::try_from(key.sequence).ok()?;
+    fn slot(&mut self, id: MessageId) -> Option<&mut DeliveryState> {
+        let slots = self.delivered.get_mut(usize::try_from(id.publisher).ok()?)?;
+        let index = usize::try_from(id.sequence).ok()?;
         if index >= slots.len() {
             slots.resize(index + 1, DeliveryState::default());
         }
@@ -326,13 +337,13 @@ fn count_out_of_order(messages: &[Vec<Message>], subscription: &Subscription) ->
     let mut count = 0;
     for (messages, delivered) in messages.iter().zip(&subscription.delivered) {
         let confirmed =
-            messages.iter().zip(delivered).filter(|(m, d)| m.state == State::Confirmed && d.order > 0);
+            messages.iter().zip(delivered).filter(|(m, d)| m.state == State::Confirmed && d.rank > 0);
         let mut newest = 0;
         for (_, slot) in confirmed {
-            if slot.order < newest {
+            if slot.rank < newest {
                 count += 1;
             }
-            newest = newest.max(slot.order);
+            newest = newest.max(slot.rank);
         }
     }
     count

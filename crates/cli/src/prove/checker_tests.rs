@@ -6,8 +6,8 @@ fn sent(checker: &mut Checker, publisher: u32, count: u64) -> Vec<MessageId> {
     (0..count).map(|_| checker.record_send(publisher).unwrap()).collect()
 }
 
-fn seen(key: MessageId, offset: u64, attempt: u32, attachment: u32) -> ObservedDelivery {
-    ObservedDelivery { key, offset, attempt, attachment }
+fn seen(id: MessageId, offset: u64, attempt: u32, attachment: u32) -> ObservedDelivery {
+    ObservedDelivery { id, offset, attempt, attachment }
 }
 
 /// Returns a checker with one exclusive subscription and three messages of one publisher, confirmed at offsets 0 to 2.

@@ -1,4 +1,5 @@
-//! The consumers of a trial. They ack most messages, nack a few, and record every delivery and ack in the history.
+//! The consumers of a trial (one run of `quorate prove`). They ack most messages, nack a few, and record every delivery
+//! and ack in the [`History`].
 
 use super::checker::ObservedDelivery;
 use super::exclusive::ExclusivityCheck;
@@ -39,13 +40,13 @@ pub(crate) async fn consume(
     spec: ConsumerSpec,
     mut stop: watch::Receiver<bool>,
 ) {
-    let (acks, answers) = mpsc::unbounded_channel();
-    let recorder = tokio::spawn(record_acks(answers, Arc::clone(&history), spec.subscription_index));
+    let (acks, pending_acks) = mpsc::unbounded_channel();
+    let recorder = tokio::spawn(record_acks(pending_acks, Arc::clone(&history), spec.subscription_index));
     while !*stop.borrow() {
         let Some(mut consumer) = attach(&client, &spec, &mut stop).await else { continue };
         tokio::select! {
             biased;
-            () = stopped(&mut stop) => {}
+            () = wait_for_stop(&mut stop) => {}
             () = settle_deliveries(&mut consumer, &history, &spec, &acks) => {}
         }
         // Closing requeues the consumer's unsettled messages.
@@ -55,7 +56,7 @@ pub(crate) async fn consume(
     let _ = timeout(CLOSE_TIMEOUT, recorder).await;
 }
 
-async fn stopped(stop: &mut watch::Receiver<bool>) {
+async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     // An error means that the trial was dropped, which is also a reason to stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }
@@ -72,7 +73,7 @@ async fn attach(client: &Client, spec: &ConsumerSpec, stop: &mut watch::Receiver
     };
     let attached = tokio::select! {
         biased;
-        () = stopped(stop) => return None,
+        () = wait_for_stop(stop) => return None,
         attached = attaching => attached,
     };
     if attached.is_err() {
@@ -88,25 +89,26 @@ async fn settle_deliveries(
     spec: &ConsumerSpec,
     acks: &mpsc::UnboundedSender<PendingAck>,
 ) {
-    // There is one attachment per shard. When the consumer reattaches to a shard, its messages there are redelivered.
+    // The consumer has one attachment (connection) per shard, whose generation increases when it reattaches. That shard
+    // then redelivers the consumer's messages, so the checker needs a new attachment id.
     let states: Vec<_> = consumer.attachments().collect();
-    let attached = || states.iter().map(|state| state.borrow().generation).sum::<u64>();
-    let mut generation = attached();
+    let total_generation = || states.iter().map(|state| state.borrow().generation).sum::<u64>();
+    let mut generation = total_generation();
     let mut attachment = history.next_attachment_id();
     while let Some(Ok(delivery)) = consumer.next().await {
-        let now = attached();
-        if now != generation {
-            (generation, attachment) = (now, history.next_attachment_id());
+        let current = total_generation();
+        if current != generation {
+            (generation, attachment) = (current, history.next_attachment_id());
         }
-        let Some(key) = record_delivery(history, spec.subscription_index, &delivery, attachment) else {
+        let Some(id) = record_delivery(history, spec.subscription_index, &delivery, attachment) else {
             continue;
         };
-        if delivery.attempt == 1 && is_nacked(history.trial_id, key) {
+        if delivery.attempt == 1 && is_nacked(history.trial_id, id) {
             drop(delivery.nack());
         } else {
-            let acked = PendingAck { key, attempt: delivery.attempt, settling: delivery.ack() };
+            let pending_ack = PendingAck { id, attempt: delivery.attempt, settling: delivery.ack() };
             // The channel is open as long as the consumer's task lives.
-            drop(acks.send(acked));
+            drop(acks.send(pending_ack));
         }
     }
 }
@@ -118,17 +120,17 @@ fn record_delivery(
     attachment: u32,
 ) -> Option<MessageId> {
     let (offset, attempt) = (history.global_offset((delivery.shard(), delivery.offset)), delivery.attempt);
-    let seen = |key| ObservedDelivery { key, offset, attempt, attachment };
-    history.record_delivery(subscription, &delivery.message.payload, seen)
+    let observe = |id| ObservedDelivery { id, offset, attempt, attachment };
+    history.record_delivery(subscription, &delivery.message.payload, observe)
 }
 
-fn is_nacked(run: u64, key: MessageId) -> bool {
-    SplitMix64::new(run ^ key.sequence).below(NACK_ONE_IN) == 0
+fn is_nacked(trial_id: u64, id: MessageId) -> bool {
+    SplitMix64::new(trial_id ^ id.sequence).below(NACK_ONE_IN) == 0
 }
 
 /// An ack whose result has not arrived yet.
 struct PendingAck {
-    key: MessageId,
+    id: MessageId,
     attempt: u32,
     settling: SettleFuture,
 }
@@ -138,10 +140,10 @@ async fn record_acks(
     history: Arc<History>,
     subscription: usize,
 ) {
-    while let Some(PendingAck { key, attempt, settling }) = acks.recv().await {
+    while let Some(PendingAck { id, attempt, settling }) = acks.recv().await {
         // After an error, the outcome is unknown or the message will be redelivered.
         if settling.await.is_ok() {
-            history.checker().record_ack(subscription, key, attempt);
+            history.checker().record_ack(subscription, id, attempt);
         }
     }
 }

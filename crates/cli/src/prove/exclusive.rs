@@ -1,4 +1,4 @@
-//! Waits until a subscription has no consumer, so that the trial never attaches two at once.
+//! Waits until a subscription has no consumer, so that a trial (one run of `quorate prove`) never attaches two at once.
 //!
 //! A consumer that closed while its node was down stays attached until the cluster notices. Until then its messages are
 //! not redelivered, and a new consumer would receive later messages first. That is correct, but the trial could then no

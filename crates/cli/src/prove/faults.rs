@@ -1,4 +1,4 @@
-//! Generates the faults of a trial from a seed. The same seed always yields the same plan.
+//! Generates the faults of a trial (one run of `quorate prove`) from a seed. The same seed always yields the same plan.
 
 use super::payload::SplitMix64;
 use std::fmt;
@@ -12,25 +12,25 @@ pub(crate) enum Fault {
         /// Index of the node.
         node: usize,
         /// Time until the restart.
-        down: Duration,
+        downtime: Duration,
     },
     /// Pause a node with SIGSTOP, and resume it later with SIGCONT.
     Pause {
         /// Index of the node.
         node: usize,
         /// Time until the node is resumed.
-        lasting: Duration,
+        duration: Duration,
     },
     /// Kill all nodes at once with SIGKILL. This is the closest that processes can get to a power cut.
     KillAll {
         /// Time until the restart.
-        down: Duration,
+        downtime: Duration,
     },
 }
 
 /// A fault and the delay before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct PlannedFault {
     /// Time before the fault, counted from the end of the wait for recovery from the previous fault.
     pub(crate) delay: Duration,
     /// The fault to inject.
@@ -50,28 +50,28 @@ impl FaultPlan {
         Self { rng: SplitMix64::new(seed), nodes: nodes.max(1) }
     }
 
-    fn ms(&mut self, low: u64, high: u64) -> Duration {
+    fn random_millis(&mut self, low: u64, high: u64) -> Duration {
         Duration::from_millis(self.rng.between(low, high))
     }
 }
 
 impl Iterator for FaultPlan {
-    type Item = Step;
+    type Item = PlannedFault;
 
-    fn next(&mut self) -> Option<Step> {
-        let delay = self.ms(50, 400);
+    fn next(&mut self) -> Option<PlannedFault> {
+        let delay = self.random_millis(50, 400);
         let node = usize::try_from(self.rng.below(self.nodes as u64)).unwrap_or(0);
         let fault = match self.rng.below(100) {
             // A short outage ends before an election. After a long one, there is a new leader and the node has to catch
             // up.
-            0..74 => Fault::Kill { node, down: self.ms(0, 500) },
-            74..80 => Fault::Kill { node, down: self.ms(1_500, 3_000) },
-            80..92 => Fault::Pause { node, lasting: self.ms(300, 1_500) },
+            0..74 => Fault::Kill { node, downtime: self.random_millis(0, 500) },
+            74..80 => Fault::Kill { node, downtime: self.random_millis(1_500, 3_000) },
+            80..92 => Fault::Pause { node, duration: self.random_millis(300, 1_500) },
             // This is longer than an election timeout, so a paused leader is deposed by the time it resumes.
-            92..96 => Fault::Pause { node, lasting: self.ms(3_500, 5_000) },
-            _ => Fault::KillAll { down: self.ms(0, 1_000) },
+            92..96 => Fault::Pause { node, duration: self.random_millis(3_500, 5_000) },
+            _ => Fault::KillAll { downtime: self.random_millis(0, 1_000) },
         };
-        Some(Step { delay, fault })
+        Some(PlannedFault { delay, fault })
     }
 }
 
@@ -79,8 +79,8 @@ impl Fault {
     /// Returns the same fault for another node.
     pub(crate) fn with_node(self, node: usize) -> Self {
         match self {
-            Self::Kill { down, .. } => Self::Kill { node, down },
-            Self::Pause { lasting, .. } => Self::Pause { node, lasting },
+            Self::Kill { downtime, .. } => Self::Kill { node, downtime },
+            Self::Pause { duration, .. } => Self::Pause { node, duration },
             Self::KillAll { .. } => self,
         }
     }
@@ -89,9 +89,9 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Kill { node, down } => write!(f, "kill node {}, down for {down:?}", node + 1),
-            Self::Pause { node, lasting } => write!(f, "pause node {} for {lasting:?}", node + 1),
-            Self::KillAll { down } => write!(f, "kill all nodes, down for {down:?}"),
+            Self::Kill { node, downtime } => write!(f, "kill node {}, down for {downtime:?}", node + 1),
+            Self::Pause { node, duration } => write!(f, "pause node {} for {duration:?}", node + 1),
+            Self::KillAll { downtime } => write!(f, "kill all nodes, down for {downtime:?}"),
         }
     }
 }
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn plan_has_every_kind_of_fault_for_every_node_and_mostly_kills() {
-        let steps: Vec<Step> = FaultPlan::new(1, 3).take(500).collect();
+        let steps: Vec<PlannedFault> = FaultPlan::new(1, 3).take(500).collect();
         for node in 0..3 {
             assert!(steps.iter().any(|s| matches!(s.fault, Fault::Kill { node: n, .. } if n == node)));
             assert!(steps.iter().any(|s| matches!(s.fault, Fault::Pause { node: n, .. } if n == node)));

@@ -1,5 +1,5 @@
-//! The record of a trial, which all publishers and consumers share. It holds the checker, decodes payloads for it, and
-//! measures the longest time without a confirm.
+//! The record of a trial (one run of `quorate prove`), which all publishers and consumers share. It holds the
+//! [`Checker`], decodes payloads for the checker, and measures the longest time without a confirm.
 
 use super::checker::{Checker, ObservedDelivery, Outcome};
 use super::payload::MessageId;
@@ -17,7 +17,7 @@ pub(crate) struct History {
     shards: Shards,
     checker: Mutex<Checker>,
     gap: Mutex<ConfirmGap>,
-    attachments: AtomicU32,
+    last_attachment_id: AtomicU32,
 }
 
 /// The time since the last confirm, and the longest such time.
@@ -42,7 +42,7 @@ impl History {
             shards,
             checker: Mutex::new(Checker::new(publishers, exclusive)),
             gap: Mutex::new(ConfirmGap { last: None, longest: Duration::ZERO }),
-            attachments: AtomicU32::new(0),
+            last_attachment_id: AtomicU32::new(0),
         }
     }
 
@@ -53,8 +53,8 @@ impl History {
 
     /// Like [`Self::global_offset`], for the offset in a receipt. A receipt has no shard, so the shard is derived from
     /// the message's key.
-    pub(crate) fn global_offset_of(&self, key: MessageId, offset: u64) -> u64 {
-        self.global_offset((self.shards.shard_for_key(&key.key_bytes()).unwrap_or_default(), offset))
+    pub(crate) fn global_offset_of(&self, id: MessageId, offset: u64) -> u64 {
+        self.global_offset((self.shards.shard_for_key(&id.key_bytes()).unwrap_or_default(), offset))
     }
 
     /// Records that the load starts or ends now. Both events delimit a period without a confirm.
@@ -62,16 +62,16 @@ impl History {
         self.gap().confirm(Instant::now());
     }
 
-    pub(crate) fn record_outcome(&self, key: MessageId, outcome: Outcome) {
+    pub(crate) fn record_outcome(&self, id: MessageId, outcome: Outcome) {
         if matches!(outcome, Outcome::Confirmed { .. }) {
             self.gap().confirm(Instant::now());
         }
-        self.checker().record_outcome(key, outcome);
+        self.checker().record_outcome(id, outcome);
     }
 
     /// Returns a unique id for a new attachment of a consumer.
     pub(crate) fn next_attachment_id(&self) -> u32 {
-        self.attachments.fetch_add(1, Ordering::Relaxed) + 1
+        self.last_attachment_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Records a delivery. Returns `None`, and records corruption, if the payload is not a message of this trial.
@@ -79,22 +79,22 @@ impl History {
         &self,
         subscription: usize,
         payload: &[u8],
-        seen: impl FnOnce(MessageId) -> ObservedDelivery,
+        observe: impl FnOnce(MessageId) -> ObservedDelivery,
     ) -> Option<MessageId> {
-        let key = MessageId::from_payload(self.trial_id, payload);
-        match key {
-            Some(key) => self.checker().record_delivery(subscription, seen(key)),
+        let id = MessageId::from_payload(self.trial_id, payload);
+        match id {
+            Some(id) => self.checker().record_delivery(subscription, observe(id)),
             None => self.checker().record_corruption(),
         }
-        key
+        id
     }
 
-    pub(crate) fn record_stored(&self, payload: &[u8], place: (u32, u64)) {
-        self.record(payload, |checker, key| checker.record_stored(key, self.global_offset(place)));
+    pub(crate) fn record_stored(&self, payload: &[u8], location: (u32, u64)) {
+        self.record(payload, |checker, id| checker.record_stored(id, self.global_offset(location)));
     }
 
-    pub(crate) fn record_moved(&self, payload: &[u8], place: (u32, u64)) {
-        self.record(payload, |checker, key| checker.record_moved(key, self.global_offset(place)));
+    pub(crate) fn record_moved(&self, payload: &[u8], location: (u32, u64)) {
+        self.record(payload, |checker, id| checker.record_moved(id, self.global_offset(location)));
     }
 
     pub(crate) fn longest_gap(&self) -> Duration {
@@ -103,7 +103,7 @@ impl History {
 
     fn record(&self, payload: &[u8], record: impl FnOnce(&mut Checker, MessageId)) {
         match MessageId::from_payload(self.trial_id, payload) {
-            Some(key) => record(&mut self.checker(), key),
+            Some(id) => record(&mut self.checker(), id),
             None => self.checker().record_corruption(),
         }
     }

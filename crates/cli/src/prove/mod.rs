@@ -1,7 +1,7 @@
 //! The test behind `quorate prove`, which checks the delivery guarantees on real nodes.
 //!
-//! A *trial* publishes and consumes through all nodes while they are killed and paused. Then it restores all nodes,
-//! waits for the remaining deliveries, reads the topic back and counts the violations.
+//! A *trial* publishes and consumes through all nodes while they are killed and paused. Then it restarts all nodes that
+//! are down, waits for the remaining deliveries, reads the topic back and counts the violations.
 //!
 //! `faults` plans the faults and `nemesis` injects them. `publishers` and `consumers` generate the load and record
 //! every result in the `history`, where the `checker` verifies it. `audit` checks the final state of the cluster.

@@ -1,7 +1,7 @@
 //! Injects the planned faults into the node processes. "Nemesis" is Jepsen's term for this component.
 //!
-//! Most faults affect one node at a time, so that a majority stays available. Occasionally all nodes are killed at
-//! once.
+//! Most faults affect one node at a time, the *victim*, so that a majority stays available. Occasionally all nodes are
+//! killed at once.
 
 use super::faults::{Fault, FaultPlan};
 use crate::failure::Failure;
@@ -12,7 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The maximum average time between kills. With fewer kills, a successful trial would prove little.
+/// The maximum average time between kills. With fewer kills, the nemesis is *behind schedule*, and a successful test
+/// would prove little.
 const KILL_INTERVAL: Duration = Duration::from_millis(2_800);
 
 /// How long to wait for the last victim to become ready, unless the kills are behind schedule. If the victim is still
@@ -73,12 +74,13 @@ impl<'a> Nemesis<'a> {
         mut on_fault: impl FnMut(FaultCounts),
     ) -> Result<(), Failure> {
         self.started = Instant::now();
-        while let Some(step) = self.plan.next() {
-            if Instant::now() + step.delay >= deadline {
+        while let Some(planned) = self.plan.next() {
+            if Instant::now() + planned.delay >= deadline {
                 break;
             }
-            sleep(step.delay).await;
-            let fault = self.recovering.map_or(step.fault, |recovering| step.fault.with_node(recovering));
+            sleep(planned.delay).await;
+            let fault =
+                self.recovering.map_or(planned.fault, |recovering| planned.fault.with_node(recovering));
             self.write_log(&fault.to_string());
             self.inject(fault).await?;
             on_fault(self.counts);
@@ -94,37 +96,37 @@ impl<'a> Nemesis<'a> {
         self.restart_exited()?;
         loop {
             match self.processes.wait_ready(timeout, |_, _| {}).await {
-                Err(ended @ ProcessError::Exited { .. }) if self.counts.unexpected_exits < 10 => {
-                    self.ended(&ended)?;
+                Err(exit_error @ ProcessError::Exited { .. }) if self.counts.unexpected_exits < 10 => {
+                    self.handle_exit(&exit_error)?;
                 }
-                ended => return Ok(ended?),
+                result => return Ok(result?),
             }
         }
     }
 
     async fn inject(&mut self, fault: Fault) -> Result<(), Failure> {
         match fault {
-            Fault::Kill { node, down } => {
+            Fault::Kill { node, downtime } => {
                 self.kill(node).await?;
-                sleep(down).await;
+                sleep(downtime).await;
                 self.processes.start(node)?;
-                self.wait_for(node).await;
+                self.wait_for_victim(node).await;
             }
-            Fault::Pause { node, lasting } => {
+            Fault::Pause { node, duration } => {
                 if let Some(victim) = self.processes.node_mut(node) {
                     victim.pause()?;
                     self.counts.pauses += 1;
-                    sleep(lasting).await;
+                    sleep(duration).await;
                     victim.resume()?;
                 }
-                self.wait_for(node).await;
+                self.wait_for_victim(node).await;
             }
-            Fault::KillAll { down } => {
+            Fault::KillAll { downtime } => {
                 for node in 0..self.processes.nodes().len() {
                     self.kill(node).await?;
                 }
                 self.counts.full_stops += 1;
-                sleep(down).await;
+                sleep(downtime).await;
                 self.processes.start_all()?;
                 self.wait_for_all().await;
             }
@@ -140,16 +142,16 @@ impl<'a> Nemesis<'a> {
         Ok(())
     }
 
-    /// Waits until the victim is ready, but not if the kills are behind schedule.
-    async fn wait_for(&mut self, node: usize) {
-        let since = Instant::now();
+    /// Waits until the victim is ready, for up to [`READY_TIMEOUT`]. Stops waiting if the kills are behind schedule.
+    async fn wait_for_victim(&mut self, node: usize) {
+        let waiting_since = Instant::now();
         self.recovering = Some(node);
         loop {
             if self.processes.is_ready(node).await {
                 self.recovering = None;
                 return;
             }
-            if self.is_behind_schedule() || since.elapsed() >= READY_TIMEOUT {
+            if self.is_behind_schedule() || waiting_since.elapsed() >= READY_TIMEOUT {
                 return;
             }
             sleep(POLL_INTERVAL).await;
@@ -157,11 +159,11 @@ impl<'a> Nemesis<'a> {
     }
 
     async fn wait_for_all(&mut self) {
-        let since = Instant::now();
+        let waiting_since = Instant::now();
         for node in 0..self.processes.nodes().len() {
             self.recovering = Some(node);
             while !self.processes.is_ready(node).await {
-                if since.elapsed() >= READY_TIMEOUT_ALL {
+                if waiting_since.elapsed() >= READY_TIMEOUT_ALL {
                     return;
                 }
                 sleep(POLL_INTERVAL).await;
@@ -171,26 +173,26 @@ impl<'a> Nemesis<'a> {
     }
 
     fn is_behind_schedule(&self) -> bool {
-        let due = self.started.elapsed().as_millis() / KILL_INTERVAL.as_millis();
-        u128::from(self.counts.kills) < due
+        let kills_due = self.started.elapsed().as_millis() / KILL_INTERVAL.as_millis();
+        u128::from(self.counts.kills) < kills_due
     }
 
     /// Restarts nodes that exited unexpectedly, so that the trial can continue. Each such exit counts as a violation.
     fn restart_exited(&mut self) -> Result<(), Failure> {
-        while let Err(ended) = self.processes.check() {
-            self.ended(&ended)?;
+        while let Err(exit_error) = self.processes.check() {
+            self.handle_exit(&exit_error)?;
         }
         Ok(())
     }
 
-    fn ended(&mut self, handle_exit: &ProcessError) -> Result<(), Failure> {
+    fn handle_exit(&mut self, exit_error: &ProcessError) -> Result<(), Failure> {
         self.counts.unexpected_exits += 1;
-        self.write_log(&handle_exit.to_string());
+        self.write_log(&exit_error.to_string());
         Ok(self.processes.start_all()?)
     }
 
-    fn write_log(&mut self, what: &str) {
+    fn write_log(&mut self, event: &str) {
         // The log is only for debugging. A full disk must not end the trial.
-        let _ = writeln!(self.log, "{:9.3} s  {what}", self.started.elapsed().as_secs_f64());
+        let _ = writeln!(self.log, "{:9.3} s  {event}", self.started.elapsed().as_secs_f64());
     }
 }

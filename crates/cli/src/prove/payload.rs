@@ -1,5 +1,5 @@
-//! The payloads of a trial. Each contains the id of its message, followed by pseudo-random bytes derived from that id,
-//! so that any corruption is detected.
+//! The payloads of a trial (one run of `quorate prove`). Each contains the id of its message, followed by pseudo-random
+//! bytes derived from that id, so that any corruption is detected.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -59,9 +59,9 @@ impl MessageId {
         if u32::from_le_bytes(*magic) != MAGIC || u64::from_le_bytes(*payload_trial_id) != trial_id {
             return None;
         }
-        let key = Self { publisher: u32::from_le_bytes(*publisher), sequence: u64::from_le_bytes(*sequence) };
-        let expected = key.payload(trial_id, payload.len());
-        (expected == payload).then_some(key)
+        let id = Self { publisher: u32::from_le_bytes(*publisher), sequence: u64::from_le_bytes(*sequence) };
+        let expected = id.payload(trial_id, payload.len());
+        (expected == payload).then_some(id)
     }
 }
 

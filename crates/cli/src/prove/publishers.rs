@@ -1,5 +1,5 @@
-//! The publishers of a trial. Each has its own client and session, starts on a different node and publishes at a steady
-//! rate.
+//! The publishers of a trial (one run of `quorate prove`). Each has its own client and session, starts on a different
+//! node and publishes at a steady rate.
 
 use super::checker::Outcome;
 use super::history::History;
@@ -17,10 +17,10 @@ const TICK: Duration = Duration::from_millis(10);
 const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
 /// Maximum number of unconfirmed messages per publisher.
-const WINDOW: u32 = 1_000;
+const WINDOW_MESSAGES: u32 = 1_000;
 
 /// Time without a confirm after which the outcome is unknown. It is far longer than any planned outage.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings of one publisher.
 #[derive(Clone, Debug)]
@@ -40,39 +40,39 @@ pub(crate) async fn publish(
     stop: watch::Receiver<bool>,
 ) {
     let options = PublisherOptions {
-        window_messages: WINDOW,
-        timeout: TIMEOUT,
+        window_messages: WINDOW_MESSAGES,
+        timeout: CONFIRM_TIMEOUT,
         // The trial must test publishing through every node, not only through the leader.
         prefer_leader: false,
         ..PublisherOptions::default()
     };
     let publisher = client.publisher(options);
-    let (sent, confirmations) = mpsc::unbounded_channel();
+    let (pending_confirms, confirmations) = mpsc::unbounded_channel();
     let recorder = tokio::spawn(record_outcomes(confirmations, Arc::clone(&history)));
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut messages_due = 0.0;
-    let mut last = Instant::now();
+    let mut last_tick = Instant::now();
     while !*stop.borrow() {
         ticks.tick().await;
         // Catch up after a late tick, but not after an outage, so that the rate stays steady.
-        let passed = last.elapsed().min(CATCH_UP_MAX);
-        last = Instant::now();
-        messages_due += f64::from(spec.messages_per_second) * passed.as_secs_f64();
+        let elapsed = last_tick.elapsed().min(CATCH_UP_MAX);
+        last_tick = Instant::now();
+        messages_due += f64::from(spec.messages_per_second) * elapsed.as_secs_f64();
         while messages_due >= 1.0 {
             messages_due -= 1.0;
-            let Some(key) = history.checker().record_send(spec.publisher) else { return };
-            let message = Message::new(key.payload(history.trial_id, spec.message_bytes))
-                .subject(format!("prove.{}", key.publisher))
-                .key(key.key_bytes().to_vec());
+            let Some(id) = history.checker().record_send(spec.publisher) else { return };
+            let message = Message::new(id.payload(history.trial_id, spec.message_bytes))
+                .subject(format!("prove.{}", id.publisher))
+                .key(id.key_bytes().to_vec());
             match publisher.send(&spec.topic, message).await {
                 // The channel is open as long as this task lives.
-                Ok(confirmation) => drop(sent.send((key, confirmation))),
-                Err(error) => history.record_outcome(key, outcome(&error)),
+                Ok(confirmation) => drop(pending_confirms.send((id, confirmation))),
+                Err(error) => history.record_outcome(id, classify_error(&error)),
             }
         }
     }
-    drop(sent);
+    drop(pending_confirms);
     // Every outcome arrives within the publisher's timeout.
     let _ = recorder.await;
 }
@@ -81,17 +81,17 @@ async fn record_outcomes(
     mut confirmations: mpsc::UnboundedReceiver<(MessageId, Confirmation)>,
     history: Arc<History>,
 ) {
-    while let Some((key, confirmation)) = confirmations.recv().await {
+    while let Some((id, confirmation)) = confirmations.recv().await {
         let outcome = match confirmation.await {
-            Ok(receipt) => Outcome::Confirmed { offset: history.global_offset_of(key, receipt.offset) },
-            Err(error) => outcome(&error),
+            Ok(receipt) => Outcome::Confirmed { offset: history.global_offset_of(id, receipt.offset) },
+            Err(error) => classify_error(&error),
         };
-        history.record_outcome(key, outcome);
+        history.record_outcome(id, outcome);
     }
 }
 
 /// Classifies an error. Only a definite failure counts as refused: after a timeout, the message may have been stored.
-fn outcome(error: &PublishError) -> Outcome {
+fn classify_error(error: &PublishError) -> Outcome {
     match error {
         PublishError::Refused(_) | PublishError::NotSent { .. } => Outcome::Refused,
         PublishError::TimedOut { .. }
@@ -108,11 +108,11 @@ mod tests {
     #[test]
     fn only_definite_failures_count_as_refused() {
         let after = Duration::from_secs(1);
-        assert_eq!(outcome(&PublishError::NotSent { after, last: None }), Outcome::Refused);
+        assert_eq!(classify_error(&PublishError::NotSent { after, last: None }), Outcome::Refused);
         for unsure in
             [PublishError::TimedOut { after, last: None }, PublishError::Unknown, PublishError::Closed]
         {
-            assert_eq!(outcome(&unsure), Outcome::Unknown);
+            assert_eq!(classify_error(&unsure), Outcome::Unknown);
         }
     }
 }

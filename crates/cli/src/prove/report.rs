@@ -8,7 +8,7 @@ use std::fmt::Display;
 /// Faults are injected only into a cluster of this size.
 const NODES: u64 = 3;
 
-/// The result of a trial.
+/// The result of a trial (one run of `quorate prove`).
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
     /// The seed of the faults. Absent if no faults were injected.
@@ -73,11 +73,11 @@ impl Report {
     }
 
     fn fault_lines(&self) -> Vec<String> {
-        let together = NODES * self.full_stops;
+        let full_stop_kills = NODES * self.full_stops;
         let mut lines = vec![
             line("kills", self.kills, "nodes killed with SIGKILL and restarted"),
-            line("  one node", self.kills.saturating_sub(together), "the other nodes kept running"),
-            line("  all nodes", together, &format!("{} x {NODES} nodes at once", self.full_stops)),
+            line("  one node", self.kills.saturating_sub(full_stop_kills), "the other nodes kept running"),
+            line("  all nodes", full_stop_kills, &format!("{} x {NODES} nodes at once", self.full_stops)),
             line("pauses", self.pauses, "nodes frozen with SIGSTOP and resumed"),
         ];
         lines.extend(
@@ -90,7 +90,7 @@ impl Report {
 
     fn message_lines(&self) -> Vec<String> {
         let (counts, subscriptions) = (&self.counts, self.subscriptions as u64);
-        let first = counts.delivered.saturating_sub(counts.redelivered);
+        let first_deliveries = counts.delivered.saturating_sub(counts.redelivered);
         let of_confirmed =
             (subscriptions * counts.confirmed).saturating_sub(self.violations.lost_undelivered);
         let expected = match self.violations.lost_undelivered {
@@ -104,11 +104,19 @@ impl Report {
             line("  unknown", counts.unknown, "no answer in time; may be stored, at most once"),
             line("delivered", counts.delivered, "deliveries to consumers"),
             line("  of confirmed", of_confirmed, &expected),
-            line("  of unknown", first.saturating_sub(of_confirmed), "stored, although the confirm was lost"),
+            line(
+                "  of unknown",
+                first_deliveries.saturating_sub(of_confirmed),
+                "stored, although the confirm was lost",
+            ),
             line("  redelivered", counts.redelivered, "nacked on purpose, or interrupted by a fault"),
-            line("acks", first, "one per message and subscription"),
+            line("acks", first_deliveries, "one per message and subscription"),
             line("  answered", counts.acked, "the consumer learned that the ack is committed"),
-            line("  unanswered", first.saturating_sub(counts.acked), "a fault cut off the ack or its answer"),
+            line(
+                "  unanswered",
+                first_deliveries.saturating_sub(counts.acked),
+                "a fault cut off the ack or its answer",
+            ),
         ];
         if self.worker_kills.is_some() {
             let of_confirmed =
@@ -122,9 +130,9 @@ impl Report {
         lines
     }
 
-    /// The numbers that must be zero. Causes and rare violations are shown only if they occurred.
+    /// Formats the numbers that must be zero. Causes and rare violations are shown only if they occurred.
     fn violation_lines(&self) -> Vec<String> {
-        let found = &self.violations;
+        let violations = &self.violations;
         let totals = [
             ("lost", self.lost, "confirmed, but missing; must be 0"),
             ("duplicates", self.duplicates, "stored twice, or delivered after the ack; must be 0"),
@@ -133,21 +141,25 @@ impl Report {
         let [lost, duplicates, out_of_order] = totals;
         let rows = [
             lost,
-            ("  undelivered", found.lost_undelivered, "never delivered to a subscription"),
-            ("  not stored", found.lost_stored, "missing when the topic was read back"),
-            ("  not moved", found.lost_unmoved, "never moved by a worker"),
+            ("  undelivered", violations.lost_undelivered, "never delivered to a subscription"),
+            ("  not stored", violations.lost_stored, "missing when the topic was read back"),
+            ("  not moved", violations.lost_unmoved, "never moved by a worker"),
             duplicates,
-            ("  stored twice", found.stored_twice, "one message at two offsets"),
-            ("  delivered after ack", found.delivered_after_ack, "delivered although the ack was committed"),
-            ("  moved twice", found.moved_twice, "published twice by workers"),
+            ("  stored twice", violations.stored_twice, "one message at two offsets"),
+            (
+                "  delivered after ack",
+                violations.delivered_after_ack,
+                "delivered although the ack was committed",
+            ),
+            ("  moved twice", violations.moved_twice, "published twice by workers"),
             out_of_order,
-            ("leased twice", found.leased_twice, "one attempt delivered to two consumers"),
-            ("offset clashes", found.offset_clash, "two messages at one offset"),
-            ("phantoms", found.phantom, "refused, but stored"),
-            ("corrupt", found.corrupt, "content that no publisher sent"),
-            ("counters not adding up", found.not_conserved, "subscriptions with inconsistent counters"),
-            ("replicas that differ", found.replicas_differ, "same log, but different state"),
-            ("nodes that exited", found.nodes_ended, "exited without being killed"),
+            ("leased twice", violations.leased_twice, "one attempt delivered to two consumers"),
+            ("offset clashes", violations.offset_clash, "two messages at one offset"),
+            ("phantoms", violations.phantom, "refused, but stored"),
+            ("corrupt", violations.corrupt, "content that no publisher sent"),
+            ("counters not adding up", violations.not_conserved, "subscriptions with inconsistent counters"),
+            ("replicas that differ", violations.replicas_differ, "same log, but different state"),
+            ("nodes that exited", violations.nodes_ended, "exited without being killed"),
         ];
         let shown = rows.into_iter().filter(|row @ (_, count, _)| *count > 0 || totals.contains(row));
         shown.map(|(name, count, meaning)| line(name, count, meaning)).collect()

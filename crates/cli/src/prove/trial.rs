@@ -1,5 +1,7 @@
-//! Runs one trial: creates a topic and subscriptions, applies load and optional faults, waits for the remaining
-//! deliveries, and audits the result.
+//! Runs one trial of `quorate prove`: creates a topic and subscriptions, applies load and optional faults, waits for
+//! the remaining deliveries, and audits the result.
+//!
+//! The [`Nemesis`] injects the faults. With `--exactly-once`, [`Workers`] also move every message to a second topic.
 
 use super::audit;
 use super::consumers::{ConsumerSpec, consume};
@@ -27,7 +29,7 @@ use tokio::time::{Instant, interval, sleep};
 const RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 
 /// If no message is delivered for this long, the outstanding messages count as lost.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time to keep consuming after the last expected delivery, to detect unexpected ones.
 const LINGER: Duration = Duration::from_secs(1);
@@ -85,8 +87,9 @@ impl Trial {
     /// Runs the trial, with faults if there is a nemesis, and returns its report.
     pub(crate) async fn run(&self, mut nemesis: Option<Nemesis<'_>>) -> Result<Report, Failure> {
         let clients = self.clients()?;
-        let first = clients.first().ok_or_else(|| Failure::Usage("no node address was given".to_owned()))?;
-        self.prepare(first).await?;
+        let first_client =
+            clients.first().ok_or_else(|| Failure::Usage("no node address was given".to_owned()))?;
+        self.prepare(first_client).await?;
         let started = Instant::now();
         let (stop_publishers, publishers_stop) = watch::channel(false);
         let (stop_consumers, consumers_stop) = watch::channel(false);
@@ -94,7 +97,7 @@ impl Trial {
         let mut publishers = self.start_publishers(&publishers_stop)?;
         let mut workers = self.start_workers()?;
         self.history.mark_load_boundary();
-        self.load(nemesis.as_mut(), workers.as_mut()).await?;
+        self.run_load(nemesis.as_mut(), workers.as_mut()).await?;
         self.history.mark_load_boundary();
         // The send fails only if all publishers have already exited.
         let _ = stop_publishers.send(true);
@@ -103,11 +106,11 @@ impl Trial {
             nemesis.heal(HEAL_TIMEOUT).await?;
         }
         while publishers.join_next().await.is_some() {}
-        self.drain(&spinner).await;
+        self.wait_for_deliveries(&spinner).await;
         if let Some(workers) = workers.as_mut() {
             workers.restart_stopped()?;
             spinner.set_message("waiting for the workers");
-            audit::wait_until_settled(first, &self.worker_route.0, DRAIN_TIMEOUT).await?;
+            audit::wait_until_settled(first_client, &self.worker_route.0, STALL_TIMEOUT).await?;
         }
         let _ = stop_consumers.send(true);
         while consumers.join_next().await.is_some() {}
@@ -117,14 +120,14 @@ impl Trial {
                 spinner.set_message(format!("reading back: {n} messages"));
             }
         };
-        let read = |payload: &[u8], place| self.history.record_stored(payload, place);
-        audit::read_back(&clients, &self.topic, read, progress).await?;
+        let record_stored = |payload: &[u8], location| self.history.record_stored(payload, location);
+        audit::read_back(&clients, &self.topic, record_stored, progress).await?;
         if workers.is_some() {
-            let moved = |payload: &[u8], place| self.history.record_moved(payload, place);
-            audit::read_back(&clients, &self.worker_route.1, moved, progress).await?;
+            let record_moved = |payload: &[u8], location| self.history.record_moved(payload, location);
+            audit::read_back(&clients, &self.worker_route.1, record_moved, progress).await?;
         }
         let (counts, mut violations) = self.history.checker().finish(workers.is_some());
-        audit::check_consistency(first, &self.subscriptions, &mut violations).await?;
+        audit::check_consistency(first_client, &self.subscriptions, &mut violations).await?;
         spinner.finish_and_clear();
         let fault_counts = nemesis.map(|n| n.counts()).unwrap_or_default();
         let mut report = Report::new(counts, violations, self.history.longest_gap(), fault_counts);
@@ -231,13 +234,13 @@ impl Trial {
         self.options.workers.as_ref().map(start).transpose()
     }
 
-    async fn load(
+    async fn run_load(
         &self,
         nemesis: Option<&mut Nemesis<'_>>,
         workers: Option<&mut Workers>,
     ) -> Result<(), Failure> {
-        let length = u64::try_from(self.options.duration.as_millis()).unwrap_or(u64::MAX);
-        let bar = self.output.bar(length, "publishing and consuming");
+        let duration_ms = u64::try_from(self.options.duration.as_millis()).unwrap_or(u64::MAX);
+        let bar = self.output.bar(duration_ms, "publishing and consuming");
         let (faults, fault_counts) = watch::channel(FaultCounts::default());
         let deadline = Instant::now() + self.options.duration;
         let injecting = async {
@@ -251,7 +254,7 @@ impl Trial {
                 }
             }
         };
-        let working = async {
+        let killing_workers = async {
             match workers {
                 Some(workers) => workers.kill_repeatedly().await,
                 None => std::future::pending().await,
@@ -260,7 +263,7 @@ impl Trial {
         let result = tokio::select! {
             biased;
             result = injecting => result,
-            result = working => result,
+            result = killing_workers => result,
             () = self.show_progress(&bar, &fault_counts) => Ok(()),
         };
         bar.finish_and_clear();
@@ -283,8 +286,8 @@ impl Trial {
     }
 
     /// Waits until all confirmed messages are delivered, or until deliveries stop.
-    async fn drain(&self, spinner: &ProgressBar) {
-        let mut last = (0, Instant::now());
+    async fn wait_for_deliveries(&self, spinner: &ProgressBar) {
+        let mut last_change = (0, Instant::now());
         loop {
             let outstanding = self.history.checker().outstanding();
             if outstanding == 0 {
@@ -292,9 +295,9 @@ impl Trial {
             }
             spinner.set_message(format!("draining: {outstanding} to be delivered"));
             let delivered = self.history.checker().counts().delivered;
-            if delivered != last.0 {
-                last = (delivered, Instant::now());
-            } else if last.1.elapsed() >= DRAIN_TIMEOUT {
+            if delivered != last_change.0 {
+                last_change = (delivered, Instant::now());
+            } else if last_change.1.elapsed() >= STALL_TIMEOUT {
                 return;
             }
             sleep(PROGRESS_INTERVAL).await;

@@ -1,4 +1,6 @@
-//! The results of a trial: counts of events, and counts of violations.
+//! The results of a trial (one run of `quorate prove`): counts of events, and counts of violations.
+//!
+//! *Workers* are the `quorate move` processes of `--exactly-once`, which move every message to a second topic.
 
 use serde::Serialize;
 

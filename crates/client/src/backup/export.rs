@@ -1,6 +1,7 @@
-//! Streams the shards of a namespace into a backup.
+//! Streams the shards of a namespace into a backup. A node sends a shard as a sequence of *parts*, from a header to a
+//! trailer. A shard without its trailer is incomplete.
 
-use super::client_of;
+use super::backup_client;
 use super::error::{BackupError, FormatError};
 use super::format::BackupWriter;
 use crate::client::Client;
@@ -47,10 +48,11 @@ impl Client {
             let mut parts = client.export_shard(shard, source).await?;
             let mut is_complete = false;
             loop {
-                let waited = timeout(self.options.call_timeout, parts.message()).await;
+                let next_part = timeout(self.options.call_timeout, parts.message()).await;
                 let timed_out =
                     |_| interrupted(Refusal::new(Reason::Unavailable, "timed out waiting for the next part"));
-                let part = waited.map_err(timed_out)?.map_err(|status| interrupted(refusal_of(&status)))?;
+                let part =
+                    next_part.map_err(timed_out)?.map_err(|status| interrupted(refusal_of(&status)))?;
                 let Some(part) = part else { break };
                 backup.part(&part).await?;
                 progress(backup.bytes());
@@ -86,7 +88,7 @@ impl Client {
         let request = v1::ExportShardRequest { namespace: self.namespace_name(), shard, from_replica };
         // A large shard can be slow to produce its first part, so one attempt may use the whole call timeout.
         let client = self.with_timeout(self.options.call_timeout);
-        client.call(request, async |channel, r| client_of(channel).export_shard(r).await).await.result
+        client.call(request, async |channel, r| backup_client(channel).export_shard(r).await).await.result
     }
 }
 

@@ -102,7 +102,7 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let header = Header { format: FORMAT, cluster: cluster.to_owned(), created_ms, version };
         let mut writer = Self { frames: FrameWriter::begin(out, MAGIC).await?, namespaces: Vec::new() };
-        writer.json(HEADER, &header).await?;
+        writer.write_json(HEADER, &header).await?;
         Ok(writer)
     }
 
@@ -113,7 +113,7 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     pub async fn namespace(&mut self, namespace: &str, shards: u32) -> Result<(), FormatError> {
         let header = NamespaceHeader { namespace: namespace.to_owned(), shards };
         self.namespaces.push(NamespaceSummary { namespace: header.namespace.clone(), shards: Vec::new() });
-        self.json(NAMESPACE, &header).await
+        self.write_json(NAMESPACE, &header).await
     }
 
     /// Adds a part of a shard.
@@ -140,11 +140,11 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// [`FormatError::Io`].
     pub async fn end(mut self) -> Result<(Vec<NamespaceSummary>, W), FormatError> {
         let end = End { namespaces: self.namespaces.clone() };
-        self.json(END, &end).await?;
+        self.write_json(END, &end).await?;
         Ok((end.namespaces, self.frames.flush().await?))
     }
 
-    async fn json(&mut self, kind: u8, value: &impl Serialize) -> Result<(), FormatError> {
+    async fn write_json(&mut self, kind: u8, value: &impl Serialize) -> Result<(), FormatError> {
         let body = serde_json::to_vec(value).map_err(|error| FormatError::Io(error.into()))?;
         self.frames.write_frame(kind, &body).await
     }
@@ -173,7 +173,7 @@ pub struct BackupReader<R> {
     namespaces: Vec<NamespaceSummary>,
     /// Number of unfinished shards in the current namespace, including the one being read.
     shards_remaining: u32,
-    in_shard: bool,
+    is_in_shard: bool,
 }
 
 impl<R: AsyncRead + Unpin> BackupReader<R> {
@@ -184,12 +184,12 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     pub async fn begin(input: R) -> Result<Self, FormatError> {
         let mut frames = FrameReader::begin(input, MAGIC).await?;
         let (kind, body) = frames.next().await?;
-        let header: Option<Header> = json(&body).filter(|_| kind == HEADER);
+        let header: Option<Header> = parse_json(&body).filter(|_| kind == HEADER);
         let header = header.ok_or_else(|| frames.damaged("invalid header"))?;
         if header.format != FORMAT {
             return Err(FormatError::Version { found: header.format, known: FORMAT });
         }
-        Ok(Self { frames, header, namespaces: Vec::new(), shards_remaining: 0, in_shard: false })
+        Ok(Self { frames, header, namespaces: Vec::new(), shards_remaining: 0, is_in_shard: false })
     }
 
     /// ID of the cluster that was backed up.
@@ -213,7 +213,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         match kind {
             NAMESPACE if self.shards_remaining == 0 => {
                 let header: NamespaceHeader =
-                    json(&body).ok_or_else(|| self.frames.damaged("invalid namespace frame"))?;
+                    parse_json(&body).ok_or_else(|| self.frames.damaged("invalid namespace frame"))?;
                 let NamespaceHeader { namespace, shards } = header;
                 self.namespaces.push(NamespaceSummary { namespace: namespace.clone(), shards: Vec::new() });
                 self.shards_remaining = shards;
@@ -221,7 +221,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
             }
             PART if self.shards_remaining > 0 => self.part(body).map(BackupItem::Part),
             END if self.shards_remaining == 0 => {
-                let end: End = json(&body).ok_or_else(|| self.frames.damaged("invalid end frame"))?;
+                let end: End = parse_json(&body).ok_or_else(|| self.frames.damaged("invalid end frame"))?;
                 if end.namespaces != self.namespaces {
                     return Err(self.frames.damaged("the end frame does not match the content"));
                 }
@@ -237,12 +237,12 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     fn part(&mut self, body: Bytes) -> Result<v1::BackupPart, FormatError> {
         let part = v1::BackupPart::decode(body).map_err(|_| self.frames.damaged("invalid shard part"))?;
         match &part.part {
-            Some(Part::Header(_)) if !self.in_shard => self.in_shard = true,
-            Some(Part::Trailer(_)) if self.in_shard => {
-                self.in_shard = false;
+            Some(Part::Header(_)) if !self.is_in_shard => self.is_in_shard = true,
+            Some(Part::Trailer(_)) if self.is_in_shard => {
+                self.is_in_shard = false;
                 self.shards_remaining -= 1;
             }
-            Some(Part::Rows(_) | Part::Entries(_)) if self.in_shard => {}
+            Some(Part::Rows(_) | Part::Entries(_)) if self.is_in_shard => {}
             _ => return Err(self.frames.damaged("shard part is out of order")),
         }
         if let Some(namespace) = self.namespaces.last_mut() {
@@ -252,7 +252,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     }
 }
 
-fn json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Option<T> {
+fn parse_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Option<T> {
     serde_json::from_slice(body).ok()
 }
 

@@ -47,7 +47,7 @@ fn fuzz_backup() {
     let frames = frames(&intact);
     run!(|source, seen| {
         seen.count_valid();
-        let mut bytes = if source.flip() { mutate_frames(source, frames.clone()) } else { intact.clone() };
+        let mut bytes = if source.boolean() { mutate_frames(source, frames.clone()) } else { intact.clone() };
         if source.one_in(3) {
             source.damage(&mut bytes);
         }

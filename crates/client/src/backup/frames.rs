@@ -65,9 +65,9 @@ pub(super) struct FrameReader<R> {
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub(super) async fn begin(mut input: R, magic: &[u8]) -> Result<Self, FormatError> {
-        let mut found = vec![0; magic.len()];
-        match input.read_exact(&mut found).await {
-            Ok(_) if found == magic => Ok(Self { input, crc: 0, frames: 0 }),
+        let mut file_magic = vec![0; magic.len()];
+        match input.read_exact(&mut file_magic).await {
+            Ok(_) if file_magic == magic => Ok(Self { input, crc: 0, frames: 0 }),
             Ok(_) => Err(FormatError::NotABackup),
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(FormatError::NotABackup),
             Err(error) => Err(error.into()),

@@ -15,6 +15,6 @@ use crate::channel::Channel;
 use quorate_wire::CLIENT_BYTES_MAX;
 use quorate_wire::v1::backup_client::BackupClient;
 
-fn client_of(channel: Channel) -> BackupClient<Channel> {
+fn backup_client(channel: Channel) -> BackupClient<Channel> {
     BackupClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
 }

@@ -1,6 +1,7 @@
-//! Restores namespaces from a backup.
+//! Restores namespaces from a backup, by sending the *parts* of each shard (header, content, trailer) to the cluster in
+//! order.
 
-use super::client_of;
+use super::backup_client;
 use super::error::RestoreError;
 use super::format::{BackupItem, BackupReader, NamespaceSummary, hex};
 use crate::client::Client;
@@ -22,6 +23,7 @@ pub struct RestoredNamespace {
 /// A restore in progress.
 struct RestoreJob<'a> {
     client: &'a Client,
+    /// Random ID of this restore, sent with each of its requests.
     token: Bytes,
     /// Maps names in the backup to target names. Empty: restore all namespaces under their own names.
     names: &'a BTreeMap<String, String>,
@@ -33,7 +35,8 @@ struct RestoreJob<'a> {
 
 impl Client {
     /// Restores namespaces from a backup. `names` maps the namespaces to restore to their target names. If it is empty,
-    /// all namespaces are restored under their own names. A target namespace must be empty or not exist.
+    /// all namespaces are restored under their own names. A target namespace must be empty or not exist. `progress` is
+    /// called with the number of parts read so far.
     ///
     /// The namespaces are unavailable (`NAMESPACE_RESTORING`) until the entire backup has been read and their content
     /// hashes match. They are then opened one by one. If an error occurs earlier, they are deleted.
@@ -47,11 +50,11 @@ impl Client {
         mut progress: impl FnMut(u64),
     ) -> Result<Vec<RestoredNamespace>, RestoreError> {
         let token = self.random_identity();
-        let mut restoring = RestoreJob { client: self, token, names, started: Vec::new(), current: None };
-        match restoring.send_all_parts(backup, &mut progress).await {
-            Ok(namespaces) => restoring.open(namespaces).await,
+        let mut job = RestoreJob { client: self, token, names, started: Vec::new(), current: None };
+        match job.send_all_parts(backup, &mut progress).await {
+            Ok(namespaces) => job.open(namespaces).await,
             Err(error) => {
-                restoring.abort().await;
+                job.abort().await;
                 Err(error)
             }
         }
@@ -60,18 +63,21 @@ impl Client {
     async fn begin_restore(&self, namespace: &str, shards: u32, token: &Bytes) -> Result<(), CallError> {
         let request =
             v1::BeginRestoreRequest { namespace: namespace.to_owned(), shards, token: token.clone() };
-        let called = self.call(request, async |channel, r| client_of(channel).begin_restore(r).await);
-        called.await.result.map(drop)
+        let call = self.call(request, async |channel, r| backup_client(channel).begin_restore(r).await);
+        call.await.result.map(drop)
     }
 
     async fn restore_part(&self, request: v1::RestorePartRequest) -> Result<Bytes, CallError> {
-        let called = self.call(request, async |channel, r| client_of(channel).restore_part(r).await);
-        called.await.result.map(|response| response.content_hash)
+        let call = self.call(request, async |channel, r| backup_client(channel).restore_part(r).await);
+        call.await.result.map(|response| response.content_hash)
     }
 
     async fn end_restore(&self, namespace: &str, token: &Bytes) -> Result<(), CallError> {
         let request = v1::EndRestoreRequest { namespace: namespace.to_owned(), token: token.clone() };
-        self.call(request, async |channel, r| client_of(channel).end_restore(r).await).await.result.map(drop)
+        self.call(request, async |channel, r| backup_client(channel).end_restore(r).await)
+            .await
+            .result
+            .map(drop)
     }
 }
 
@@ -121,7 +127,7 @@ impl RestoreJob<'_> {
         if let Some(Part::Header(head)) = &part.part {
             (*shard, *number) = (head.shard, 0);
         }
-        let copied = match &part.part {
+        let expected_hash = match &part.part {
             Some(Part::Trailer(end)) => Some(end.content_hash.clone()),
             _ => None,
         };
@@ -133,25 +139,26 @@ impl RestoreJob<'_> {
             part: Some(part),
         };
         *number += 1;
-        let restored = self.client.restore_part(request).await?;
-        match copied.filter(|copied| *copied != restored) {
+        let restored_hash = self.client.restore_part(request).await?;
+        match expected_hash.filter(|expected| *expected != restored_hash) {
             None => Ok(()),
-            Some(copied) => Err(RestoreError::HashMismatch {
+            Some(expected) => Err(RestoreError::HashMismatch {
                 namespace: namespace.clone(),
                 shard: *shard,
-                copied: hex(&copied),
-                restored: hex(&restored),
+                copied: hex(&expected),
+                restored: hex(&restored_hash),
             }),
         }
     }
 
+    /// Ends the restore of each namespace, which makes it available to clients.
     async fn open(self, namespaces: Vec<NamespaceSummary>) -> Result<Vec<RestoredNamespace>, RestoreError> {
         let mut restored = Vec::new();
-        for (name, copied) in &self.started {
+        for (name, source_name) in &self.started {
             self.client.end_restore(name, &self.token).await?;
-            let copied = namespaces.iter().find(|namespace| namespace.namespace == *copied);
+            let summary = namespaces.iter().find(|namespace| namespace.namespace == *source_name);
             restored.extend(
-                copied.map(|copied| RestoredNamespace { namespace: name.clone(), source: copied.clone() }),
+                summary.map(|summary| RestoredNamespace { namespace: name.clone(), source: summary.clone() }),
             );
         }
         Ok(restored)

@@ -1,5 +1,9 @@
 //! The background task of a consumer on one shard. It keeps a stream attached, puts deliveries into the prefetch queue,
-//! and sends settlements.
+//! and sends settlements (acks, nacks and so on).
+//!
+//! To *attach* is to open a stream and register the consumer with the subscription. The *epoch* counts all attempts to
+//! attach, and is sent to the cluster. The *generation* counts the successful ones, and is only used in the client. The
+//! *credit* is the maximum number of unsettled messages.
 
 use super::flow::{Control, Flow};
 use super::prefetched::PrefetchQueue;
@@ -72,12 +76,12 @@ impl Failure {
 /// Attaches for the first time, then spawns the background task. `closing` is signalled when the task ends.
 pub(super) async fn attach_first(
     inputs: DriverInputs,
-    closing: oneshot::Sender<()>,
+    closed_sender: oneshot::Sender<()>,
 ) -> Result<watch::Receiver<Attachment>, ConsumeError> {
-    let (attachment, attached) = watch::channel(Attachment::default());
+    let (attachment, attachment_receiver) = watch::channel(Attachment::default());
     let (route, backoff) = (inputs.client.nodes.route(), inputs.client.backoff());
     let mut driver = Driver { inputs, attachment, epoch: 0, credit: 0, route, backoff, topic: Arc::from("") };
-    let (started, after) = (Instant::now(), driver.inputs.client.options.call_timeout);
+    let (started, call_timeout) = (Instant::now(), driver.inputs.client.options.call_timeout);
     let stream = loop {
         let failure = match driver.attach().await {
             Ok(stream) => break stream,
@@ -88,8 +92,8 @@ pub(super) async fn attach_first(
         }
         driver.route.fail_over(failure.leader.as_deref());
         let delay = driver.backoff.next_delay();
-        if started.elapsed() + delay >= after {
-            return Err(ConsumeError::TimedOut { after, last: failure.refusal });
+        if started.elapsed() + delay >= call_timeout {
+            return Err(ConsumeError::TimedOut { after: call_timeout, last: failure.refusal });
         }
         sleep(delay).await;
     };
@@ -97,9 +101,9 @@ pub(super) async fn attach_first(
         driver.run(stream).await;
         drop(driver);
         // The receiver no longer exists if the consumer was dropped.
-        let _ = closing.send(());
+        let _ = closed_sender.send(());
     });
-    Ok(attached)
+    Ok(attachment_receiver)
 }
 
 struct Driver {
@@ -119,11 +123,11 @@ impl Driver {
     async fn run(&mut self, first: Stream) {
         let (mut stream, mut attached_until) = (Some(first), Instant::now());
         loop {
-            let ended = match stream.take() {
+            let result = match stream.take() {
                 Some(attached) => {
-                    let ended = self.run_stream(attached).await;
+                    let result = self.run_stream(attached).await;
                     attached_until = Instant::now();
-                    ended
+                    result
                 }
                 None if self.messages_remaining() == Some(0) => return,
                 None => match self.attach().await {
@@ -134,7 +138,7 @@ impl Driver {
                     Err(failure) => Err(failure),
                 },
             };
-            let Err(failure) = ended else { return };
+            let Err(failure) = result else { return };
             self.on_detached();
             if self.inputs.shared.settlements().closed {
                 return;
@@ -157,7 +161,7 @@ impl Driver {
     /// Number of messages that remain of `messages_max`. `None` if there is no limit.
     fn messages_remaining(&self) -> Option<u64> {
         let limit = Some(self.inputs.options.messages_max).filter(|&max| max > 0);
-        limit.map(|max| max.saturating_sub(self.inputs.shared.taken.load(Ordering::Relaxed)))
+        limit.map(|max| max.saturating_sub(self.inputs.shared.taken_count.load(Ordering::Relaxed)))
     }
 
     async fn attach(&mut self) -> Result<Stream, Failure> {
@@ -195,14 +199,14 @@ impl Driver {
         let Some(Response::Attached(attached)) = first else {
             return Err(Failure::unavailable(format!("{address} did not confirm the attach")));
         };
-        self.attached(attached);
+        self.on_attached(attached);
         Ok(Stream { requests, responses, liveness: self.inputs.client.liveness_probe(&address) })
     }
 
-    fn attached(&mut self, on_attached: v1::Attached) {
+    fn on_attached(&mut self, response: v1::Attached) {
         let generation = self.attachment.borrow().generation + 1;
         self.inputs.shared.settlements().attach(generation);
-        let v1::Attached { consumer, node, credit } = on_attached;
+        let v1::Attached { consumer, node, credit } = response;
         self.inputs.prefetched.set_limits(credit, self.inputs.options.messages_max > 0);
         tracing::debug!(consumer, node, "consumer attached");
         let shard = self.inputs.client.shard().unwrap_or_default();
@@ -230,34 +234,34 @@ impl Driver {
         let shared = Arc::clone(&self.inputs.shared);
         let mut flow = Flow::Delivering;
         let mut requests = Some(requests);
-        let mut close_by: Option<Instant> = None;
+        let mut close_deadline: Option<Instant> = None;
         let mut retry_at: Option<Instant> = None;
         loop {
-            let (closed, waiting, in_flight) = shared.status();
+            let (closed, has_queued, in_flight) = shared.status();
             if closed && flow == Flow::Stopped && self.inputs.prefetched.release_all() {
-                // The releases are waiting to be sent now.
+                // That queued new settlements, so read the status again.
                 continue;
             }
             let credit = shared.credit.load(Ordering::Relaxed);
             let control = flow.control(closed, self.inputs.prefetched.fill(), credit != self.credit);
             let sendable =
-                control.is_some() || (waiting && in_flight < SETTLES_IN_FLIGHT_MAX && retry_at.is_none());
-            let done = closed && flow == Flow::Stopped && !waiting && in_flight == 0;
+                control.is_some() || (has_queued && in_flight < SETTLES_IN_FLIGHT_MAX && retry_at.is_none());
+            let done = closed && flow == Flow::Stopped && !has_queued && in_flight == 0;
             // Responses queue behind deliveries, and an application that waits for a response takes no deliveries. So
             // keep reading even if the queue is full.
             let may_read =
                 in_flight > 0 || closed || flow != Flow::Delivering || self.inputs.prefetched.has_room();
-            if closed && close_by.is_none() {
-                close_by = Some(Instant::now() + CLOSE_TIMEOUT);
+            if closed && close_deadline.is_none() {
+                close_deadline = Some(Instant::now() + CLOSE_TIMEOUT);
             }
             if done {
                 // Closing our side of the stream detaches the consumer. The node then closes its side.
                 requests = None;
             }
-            let limit = close_by.unwrap_or_else(placeholder_deadline);
+            let limit = close_deadline.unwrap_or_else(placeholder_deadline);
             tokio::select! {
                 biased;
-                () = sleep_until(limit), if close_by.is_some() => return Ok(()),
+                () = sleep_until(limit), if close_deadline.is_some() => return Ok(()),
                 () = sleep_until(retry_at.unwrap_or_else(placeholder_deadline)), if retry_at.is_some() => retry_at = None,
                 permit = reserve(requests.as_ref()), if sendable && requests.is_some() => {
                     let Some(permit) = permit else { return Err(Failure::unavailable("the connection was lost")) };
@@ -303,7 +307,7 @@ impl Driver {
         self.backoff.reset();
         match response.response {
             Some(Response::Deliveries(deliveries)) => self.prefetch(deliveries),
-            Some(Response::Settled(settled)) => return self.settled(&settled),
+            Some(Response::Settled(settled)) => return self.handle_settled(&settled),
             Some(Response::Stopped(_)) => *flow = Flow::Stopped,
             // `Attached` is only the first response. `None` is a response that this client does not know.
             Some(Response::Attached(_)) | None => {}
@@ -311,18 +315,18 @@ impl Driver {
         false
     }
 
-    fn settled(&self, handle_settled: &v1::Settled) -> bool {
+    fn handle_settled(&self, response: &v1::Settled) -> bool {
         let mut settles = self.inputs.shared.settlements();
-        let Some(error) = &handle_settled.error else {
-            if !settles.complete_request(handle_settled.id, &handle_settled.results) {
-                tracing::warn!(id = handle_settled.id, "response does not match a settle request");
+        let Some(error) = &response.error else {
+            if !settles.complete_request(response.id, &response.results) {
+                tracing::warn!(id = response.id, "response does not match a settle request");
             }
             return false;
         };
         let refusal = refusal_of_error(error);
         match refusal.reason.kind() {
-            Kind::Refused => settles.refuse(handle_settled.id, &refusal),
-            Kind::Retryable | Kind::Fatal => settles.retry(handle_settled.id),
+            Kind::Refused => settles.refuse(response.id, &refusal),
+            Kind::Retryable | Kind::Fatal => settles.retry(response.id),
         }
         refusal.reason.kind() != Kind::Refused
     }

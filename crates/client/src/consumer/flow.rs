@@ -2,7 +2,7 @@
 //!
 //! The credit limits the number of leased messages, but not their size. The client cannot just stop reading the stream,
 //! because the responses to settlements queue behind the deliveries. So it sends `Stop` when its queue holds too many
-//! bytes. It sends `SetCredit`, which resumes deliveries, when the application has taken half of them.
+//! bytes. It sends `SetCredit`, which resumes deliveries, when the queue has shrunk to half of its limit.
 
 use super::prefetched::Fill;
 use quorate_wire::v1;

@@ -2,6 +2,7 @@
 //!
 //! A delivered message is *leased* to the consumer until the application *settles* it (ack, nack, reject, release). For
 //! each shard, a background task (`driver`) keeps a stream attached, fills the prefetch queue and sends settlements.
+//! The *credit* is the maximum number of messages that can be leased to the consumer at a time.
 
 mod driver;
 mod flow;
@@ -49,7 +50,7 @@ pub struct Consumer {
     /// One source per shard, in shard order.
     sources: Vec<Source>,
     /// A final error was returned, so the stream has ended.
-    failed: bool,
+    has_failed: bool,
 }
 
 /// The state of a consumer's connection to one shard.
@@ -82,7 +83,7 @@ struct Shared {
     /// The credit that the application wants on this shard; 0 for the node's default.
     credit: AtomicU32,
     /// Number of deliveries that the application has taken.
-    taken: AtomicU64,
+    taken_count: AtomicU64,
 }
 
 impl Shared {
@@ -120,7 +121,7 @@ impl Consumer {
 
     /// Replaces the credit on one shard; `shard` is 0 if the namespace has only one. The credit is clamped to between 1 and 10,000.
     ///
-    /// Messages that are held beyond a lower credit stay leased. Does nothing if the consumer does not take from that shard.
+    /// Lowering the credit does not end any lease. Does nothing if the consumer is not attached to that shard.
     pub fn set_credit(&self, shard: u32, credit: u32) {
         let credit = credit.clamp(1, Limits::default().credit_max);
         if let Some(source) = self.sources.iter().find(|source| source.attachment.borrow().shard == shard) {
@@ -142,7 +143,7 @@ impl Consumer {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Delivery, ConsumeError>>> {
-        if self.failed {
+        if self.has_failed {
             return Poll::Ready(None);
         }
         let mut without_item = Poll::Ready(None);
@@ -150,11 +151,11 @@ impl Consumer {
             let source = &self.sources[index];
             match source.prefetched.poll_next(cx, &source.shared.wake) {
                 Poll::Ready(Some(item)) => {
-                    source.shared.taken.fetch_add(item.is_ok().into(), Ordering::Relaxed);
+                    source.shared.taken_count.fetch_add(item.is_ok().into(), Ordering::Relaxed);
                     self.next_source = index + 1;
                     if matches!(item, Err(ConsumeError::Refused(_))) {
                         // Continuing with only the other shards would leave messages out.
-                        self.failed = true;
+                        self.has_failed = true;
                         self.begin_close();
                     }
                     return Poll::Ready(Some(item));
@@ -196,8 +197,9 @@ pub struct Delivery {
 
 #[derive(Clone, Debug)]
 struct Lease {
+    /// The [`Attachment::generation`] in which the message was received.
     generation: u64,
-    /// Epoch of the attach that received the message.
+    /// Number of the attach that received the message. Unlike `generation`, it also counts failed attaches.
     epoch: u64,
     shared: Arc<Shared>,
 }
@@ -266,9 +268,9 @@ impl Delivery {
     }
 
     fn settle(&self, verdict: v1::Verdict, delay_ms: Option<u64>) -> SettleFuture {
-        let (result_sender, settled) = oneshot::channel();
+        let (result_sender, receiver) = oneshot::channel();
         self.enqueue(verdict, delay_ms, Some(result_sender));
-        SettleFuture(settled)
+        SettleFuture(receiver)
     }
 
     /// Queues a settlement for the background task. `result_sender` receives the outcome.
@@ -300,9 +302,9 @@ pub struct SettleFuture(oneshot::Receiver<Result<(), SettleError>>);
 
 impl SettleFuture {
     fn refused(text: String) -> Self {
-        let (result_sender, settled) = oneshot::channel();
+        let (result_sender, receiver) = oneshot::channel();
         let _ = result_sender.send(Err(SettleError::Refused(Refusal::new(Reason::InvalidArgument, text))));
-        Self(settled)
+        Self(receiver)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Deliveries that have arrived from one shard and that the application has not taken yet.
+//! Deliveries that have arrived from one shard and that the application has not taken yet. Their leases are already
+//! running. The *credit* is the maximum number of messages that the cluster leases to the consumer at a time.
 
 use super::Delivery;
 use crate::error::ConsumeError;
@@ -23,6 +24,7 @@ type Item = Result<Delivery, ConsumeError>;
 pub(super) enum Fill {
     /// At most half of the limit.
     Low,
+    /// More than half of the limit, but within it.
     High,
     /// More than the limit.
     Full,
@@ -38,7 +40,7 @@ struct Entry {
     /// The size of the encoded message.
     bytes: usize,
     /// When the item arrived or its lease was last extended.
-    since: Instant,
+    leased_at: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -48,12 +50,12 @@ struct State {
     bytes: usize,
     bytes_max: usize,
     credit: usize,
-    /// `messages_max` is set, so the node would not replace a released delivery.
+    /// [`crate::ConsumerOptions::messages_max`] is set, so the node would not replace a released delivery.
     has_message_limit: bool,
     /// Zero if the node did not report it.
     lease_timeout: Duration,
-    ended: bool,
-    reader: Option<Waker>,
+    has_ended: bool,
+    waker: Option<Waker>,
 }
 
 impl PrefetchQueue {
@@ -92,7 +94,7 @@ impl PrefetchQueue {
         let (mut state, now) = (self.state(), Instant::now());
         state.lease_timeout = lease_timeout;
         state.bytes += items.iter().map(|(_, bytes)| bytes).sum::<usize>();
-        state.items.extend(items.into_iter().map(|(item, bytes)| Entry { item, bytes, since: now }));
+        state.items.extend(items.into_iter().map(|(item, bytes)| Entry { item, bytes, leased_at: now }));
         if !state.has_message_limit {
             let capacity = state.credit * CAPACITY_PER_CREDIT;
             state.release_beyond(capacity);
@@ -112,7 +114,7 @@ impl PrefetchQueue {
     /// Marks the end: no items will be added.
     pub(super) fn end(&self) {
         let mut state = self.state();
-        state.ended = true;
+        state.has_ended = true;
         wake(state);
     }
 
@@ -132,9 +134,9 @@ impl PrefetchQueue {
                 }
                 Poll::Ready(Some(item))
             }
-            None if state.ended => Poll::Ready(None),
+            None if state.has_ended => Poll::Ready(None),
             None => {
-                state.reader = Some(cx.waker().clone());
+                state.waker = Some(cx.waker().clone());
                 Poll::Pending
             }
         }
@@ -161,13 +163,13 @@ impl State {
     }
 
     fn extend_leases_if_due(&mut self) {
-        let Some(Entry { since: oldest, .. }) = self.items.front() else { return };
+        let Some(Entry { leased_at: oldest, .. }) = self.items.front() else { return };
         let now = Instant::now();
         if self.lease_timeout.is_zero() || now - *oldest < self.lease_timeout / EXTENSIONS_PER_TIMEOUT {
             return;
         }
-        for Entry { item, since, .. } in &mut self.items {
-            *since = now;
+        for Entry { item, leased_at, .. } in &mut self.items {
+            *leased_at = now;
             if let Ok(delivery) = item {
                 delivery.enqueue(Verdict::Extend, None, None);
             }
@@ -175,11 +177,11 @@ impl State {
     }
 }
 
-/// Unlocks first, so that the reader does not wake up only to wait for the lock.
+/// Wakes the application's task. Unlocks first, so that the task does not wake up only to wait for the lock.
 fn wake(mut state: MutexGuard<'_, State>) {
-    let reader = state.reader.take();
+    let waker = state.waker.take();
     drop(state);
-    if let Some(reader) = reader {
-        reader.wake();
+    if let Some(waker) = waker {
+        waker.wake();
     }
 }

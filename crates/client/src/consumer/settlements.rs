@@ -1,5 +1,8 @@
 //! Tracks a consumer's settlements (acks, nacks and so on). It queues them, merges consecutive positions into ranges,
 //! and matches the node's responses to the waiting callers.
+//!
+//! An *attachment* is one stream between the consumer and a node, and its *generation* is its number. A message can
+//! only be settled on the attachment that delivered it.
 
 use crate::error::SettleError;
 use quorate_types::Refusal;
@@ -21,6 +24,7 @@ pub(super) struct PendingSettlement {
     pub(super) delay_ms: Option<u64>,
     /// An earlier attempt had an unknown outcome, so the settlement may already be applied.
     pub(super) retried: bool,
+    /// `None` for the releases and extensions that the client makes by itself.
     pub(super) result_sender: Option<oneshot::Sender<Result<(), SettleError>>>,
 }
 
@@ -32,12 +36,13 @@ impl PendingSettlement {
         }
     }
 
-    fn follows(&self, before: &Self) -> bool {
-        self.position == before.position.wrapping_add(1)
+    /// Whether this settlement can extend a range that ends with `previous`.
+    fn follows(&self, previous: &Self) -> bool {
+        self.position == previous.position.wrapping_add(1)
 // A range has one outcome. The client's own settlements must not make the application's settlements look stale.
-&& self.result_sender.is_some() == before.result_sender.is_some()
+&& self.result_sender.is_some() == previous.result_sender.is_some()
             && (self.attempt, self.verdict, self.delay_ms, self.retried)
-                == (before.attempt, before.verdict, before.delay_ms, before.retried)
+                == (previous.attempt, previous.verdict, previous.delay_ms, previous.retried)
     }
 }
 
@@ -50,18 +55,19 @@ pub(super) struct SettlementQueue {
     /// Generation of the current attachment. `None` while detached.
     generation: Option<u64>,
     waiting: Vec<PendingSettlement>,
+    /// The ranges of each unanswered request, by request ID.
     in_flight: BTreeMap<u64, Vec<SettlementRange>>,
     last_id: u64,
     /// The consumer was closed: the task sends the remaining settlements and detaches.
     pub(super) closed: bool,
     /// The task has ended, so no more settlements can be sent.
-    finished: bool,
+    is_finished: bool,
 }
 
 impl SettlementQueue {
     /// Queues a settlement, or fails it immediately if its attachment has ended. Returns true if the queue was empty.
     pub(super) fn push(&mut self, pending: PendingSettlement) -> bool {
-        if self.finished || Some(pending.generation) != self.generation {
+        if self.is_finished || Some(pending.generation) != self.generation {
             pending.complete(Err(SettleError::Detached { sent: false }));
             return false;
         }
@@ -89,7 +95,7 @@ impl SettlementQueue {
 
     pub(super) fn finish(&mut self) {
         self.detach();
-        self.finished = true;
+        self.is_finished = true;
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -112,10 +118,10 @@ impl SettlementQueue {
         let mut ranges: Vec<SettlementRange> = Vec::new();
         let mut rest = Vec::new();
         for pending in waiting {
-            let full = ranges.len() >= RANGES_MAX;
+            let is_full = ranges.len() >= RANGES_MAX;
             match ranges.last_mut() {
                 Some(range) if range.last().is_some_and(|last| pending.follows(last)) => range.push(pending),
-                _ if full => rest.push(pending),
+                _ if is_full => rest.push(pending),
                 _ => ranges.push(vec![pending]),
             }
         }
@@ -129,14 +135,14 @@ impl SettlementQueue {
     /// Completes a request with one result per range. Returns false if the response does not match a request.
     pub(super) fn complete_request(&mut self, id: u64, results: &[v1::SettleResult]) -> bool {
         let Some(ranges) = self.in_flight.remove(&id) else { return false };
-        let complete = ranges.len() == results.len();
+        let has_all_results = ranges.len() == results.len();
         let mut results = results.iter();
         for range in ranges {
             let outcome =
                 results.next().map_or(Err(SettleError::Detached { sent: true }), |r| outcome_of(&range, r));
             range.into_iter().for_each(|p| p.complete(outcome.clone()));
         }
-        complete
+        has_all_results
     }
 
     /// Fails all settlements of a request that the node refused.

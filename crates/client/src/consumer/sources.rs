@@ -19,6 +19,7 @@ pub(super) struct Source {
     pub(super) attachment: watch::Receiver<Attachment>,
     pub(super) prefetched: PrefetchQueue,
     pub(super) shared: Arc<Shared>,
+    /// Resolves when the background task has ended.
     closed: Option<oneshot::Receiver<()>>,
 }
 
@@ -38,7 +39,7 @@ impl Source {
     }
 }
 
-/// Also detaches the first shards of a consumer whose start was cancelled before it had attached to all.
+/// Dropping a source detaches it. This also covers a [`start`] that is cancelled after attaching to only some shards.
 impl Drop for Source {
     fn drop(&mut self) {
         self.begin_close();
@@ -88,7 +89,7 @@ async fn attach(
             }
         }
     }
-    Ok(Consumer { next_source: 0, sources, failed: false })
+    Ok(Consumer { next_source: 0, sources, has_failed: false })
 }
 
 async fn attach_shard(
@@ -103,13 +104,13 @@ async fn attach_shard(
         settlements: Mutex::new(SettlementQueue::default()),
         wake: Notify::new(),
         credit: AtomicU32::new(options.credit),
-        taken: AtomicU64::new(0),
+        taken_count: AtomicU64::new(0),
     });
-    let (closing, closed) = oneshot::channel();
+    let (closed_sender, closed) = oneshot::channel();
     let prefetched = PrefetchQueue::new(options.prefetch_bytes);
-    let parts =
+    let inputs =
         driver::DriverInputs { client, options, shared: Arc::clone(&shared), prefetched: prefetched.clone() };
-    let attachment = driver::attach_first(parts, closing).await?;
+    let attachment = driver::attach_first(inputs, closed_sender).await?;
     Ok(Source { attachment, prefetched, shared, closed: Some(closed) })
 }
 

@@ -2,6 +2,9 @@
 //!
 //! The publisher's *window* limits the number and size of unconfirmed messages. Methods that remove messages
 //! return the window capacity that the messages held, as [`Permits`] for the caller to release.
+//!
+//! Consecutive messages for one topic form a [`Run`], and the response has one outcome per run. A *commit* is a batch
+//! that also settles deliveries, atomically.
 
 use super::flush::{FlushTracker, PendingConfirm};
 use super::{Encoded, Permits};
@@ -34,7 +37,7 @@ pub(super) struct Waiter {
     /// Number of messages.
     pub(super) count: u32,
     /// Bytes of window capacity that the messages hold.
-    pub(super) weight: u32,
+    pub(super) window_bytes: u32,
     pub(super) deadline: Instant,
     /// `None` once the result has been sent.
     pub(super) confirm: Option<ConfirmSender>,
@@ -52,9 +55,9 @@ pub(super) enum ConfirmSender {
 }
 
 impl Waiter {
-    /// Creates a waiter for `count` messages that hold `weight` bytes of the window.
-    pub(super) fn new(count: u32, weight: u32, deadline: Instant, confirm: ConfirmSender) -> Self {
-        Self { count, weight, deadline, confirm: Some(confirm), pending: None }
+    /// Creates a waiter for `count` messages that hold `window_bytes` of the window.
+    pub(super) fn new(count: u32, window_bytes: u32, deadline: Instant, confirm: ConfirmSender) -> Self {
+        Self { count, window_bytes, deadline, confirm: Some(confirm), pending: None }
     }
 
     /// Registers the waiter, so that later flushes wait for it.
@@ -130,15 +133,15 @@ impl Batch {
 
     /// Whether the messages of one publish call fit into the batch.
     pub(super) fn has_room_for(&self, topic: &str, count: usize, bytes: usize) -> bool {
-        let names = if self.continues_last_run(topic) { 0 } else { topic.len() };
+        let topic_bytes = if self.continues_last_run(topic) { 0 } else { topic.len() };
         !self.is_sealed
             && !needs_separate_request(count, bytes)
             && self.messages.len() + count <= BATCH_MESSAGES_MAX
-            && self.bytes + bytes + names <= BATCH_BYTES_MAX
+            && self.bytes + bytes + topic_bytes <= BATCH_BYTES_MAX
     }
 
     /// Adds the messages of one publish call, and their waiter.
-    pub(super) fn put(
+    pub(super) fn add_with_waiter(
         &mut self,
         topic: &str,
         messages: &[v1::Message],
@@ -149,11 +152,11 @@ impl Batch {
         self.is_sealed = needs_separate_request(messages.len(), bytes);
         self.bytes += bytes;
         self.waiters.push(waiter);
-        self.add(topic, messages, arena);
+        self.add_messages(topic, messages, arena);
     }
 
     /// Adds messages whose waiter is already in the batch.
-    pub(super) fn add(&mut self, topic: &str, messages: &[v1::Message], arena: &mut BytesMut) {
+    pub(super) fn add_messages(&mut self, topic: &str, messages: &[v1::Message], arena: &mut BytesMut) {
         let has_id = messages.iter().any(|message| !message.message_id.is_empty());
         let continues_last_run = !has_id && self.continues_last_run(topic);
         match self.runs.back_mut() {
@@ -169,8 +172,8 @@ impl Batch {
 
     /// Whether messages to `topic` can join the last run.
     fn continues_last_run(&self, topic: &str) -> bool {
-        let together = !self.mandatory || self.commit.is_some();
-        together && self.runs.back().is_some_and(|run| run.topic == topic && !run.has_id)
+        let may_share_run = !self.mandatory || self.commit.is_some();
+        may_share_run && self.runs.back().is_some_and(|run| run.topic == topic && !run.has_id)
     }
 
     /// Number of outcomes that the response must have: at least 1.
@@ -212,9 +215,9 @@ impl Batch {
         self.messages.drain(..freed.messages.min(self.messages.len()));
         let mut remaining = freed.messages;
         while let Some(run) = self.runs.front_mut() {
-            let of_run = remaining.min(run.messages);
-            run.messages -= of_run;
-            remaining -= of_run;
+            let expired_in_run = remaining.min(run.messages);
+            run.messages -= expired_in_run;
+            remaining -= expired_in_run;
             if run.messages > 0 {
                 break;
             }
@@ -281,16 +284,16 @@ fn needs_separate_request(messages: usize, bytes: usize) -> bool {
     messages == 1 && bytes >= SEPARATE_REQUEST_BYTES
 }
 
-/// Extracts the receipt of `count` messages from the receipt of their run, skipping the first `after` messages.
-fn receipt_of(receipt: &v1::Receipt, after: u64, count: u32) -> Receipt {
-    let end = after.saturating_add(u64::from(count));
+/// Extracts the receipt of `count` messages from the receipt of their run, starting at index `start` of the run.
+fn receipt_of(receipt: &v1::Receipt, start: u64, count: u32) -> Receipt {
+    let end = start.saturating_add(u64::from(count));
     let overlap = |range: &v1::MessageRange| {
         let (first, last) = (u64::from(range.first), u64::from(range.first) + u64::from(range.count));
-        u32::try_from(end.min(last).saturating_sub(after.max(first))).unwrap_or(u32::MAX)
+        u32::try_from(end.min(last).saturating_sub(start.max(first))).unwrap_or(u32::MAX)
     };
     Receipt {
         discarded: receipt.discarded.iter().map(overlap).sum(),
-        offset: receipt.first_offset.saturating_add(after),
+        offset: receipt.first_offset.saturating_add(start),
         count,
         routed: receipt.routed,
         group: GroupId::new(receipt.group),
@@ -302,7 +305,7 @@ fn receipt_of(receipt: &v1::Receipt, after: u64, count: u32) -> Receipt {
 fn permits_of(waiters: &[Waiter]) -> Permits {
     waiters.iter().fold(Permits::default(), |permits, w| Permits {
         messages: permits.messages + w.count as usize,
-        bytes: permits.bytes + w.weight as usize,
+        bytes: permits.bytes + w.window_bytes as usize,
     })
 }
 

@@ -1,5 +1,9 @@
 //! The background task of a publisher on one shard. It maintains the session and the stream, sends queued batches,
 //! resends them after a failure, and enforces timeouts.
+//!
+//! Batches are numbered within the *session*, so that the cluster recognizes a resent batch. The *window* limits the
+//! number and size of unconfirmed messages. The same task serves a [`crate::Producer`], whose session outlives the
+//! program.
 
 use super::unconfirmed::{Outcomes, Unconfirmed};
 use super::{Permits, Shared};
@@ -77,7 +81,7 @@ pub(super) async fn run(
 enum Failure {
     /// Retry on the hinted leader, or on the next node.
     Retry { refusal: Refusal, leader: Option<String> },
-    /// The session has ended, and its messages have been dealt with. Continue without a delay.
+    /// The session has ended, and the messages that it may have stored have failed. Continue without a delay.
     SessionLost,
     /// The publisher itself was refused, so all of its queued messages fail.
     Refused(Refusal),
@@ -100,6 +104,7 @@ struct Driver {
     route: Route,
     backoff: Backoff,
     unconfirmed: Unconfirmed,
+    /// Ticks when it is time to check for messages that have timed out.
     expiry: Interval,
     /// The first topic of the session, which determines its shard.
     topic: String,
@@ -125,6 +130,7 @@ impl Driver {
         queue.closed.then_some(false)
     }
 
+    /// Waits until messages are pending. Returns false if the publisher is closed and done.
     async fn wait_for_work(&mut self) -> bool {
         loop {
             if let Some(has_work) = self.has_work() {
@@ -266,7 +272,7 @@ impl Driver {
         let mut queue = self.shared.queue();
         let in_flight = self.unconfirmed.in_flight();
         // If the window is full, hold back a small batch: the next response frees room for more messages to join it.
-        // Otherwise a small window would stay fragmented, with each fragment in its own request and log entry.
+        // Otherwise a small window would stay split into many tiny batches, each with its own request and log entry.
         let can_grow = in_flight > 0 && self.shared.window.is_full() && queue.is_small();
         if can_grow || (in_flight >= EAGER_REQUESTS && !queue.is_first_full()) {
             return false;
@@ -288,7 +294,7 @@ impl Driver {
                 Outcomes::All(self.classify_error(error)?)
             }
             Some(publish_response::Outcome::Error(error)) => {
-                topic_outcomes(Err(refused_of(&error)), extra_outcomes)?
+                topic_outcomes(Err(to_publish_error(&error)), extra_outcomes)?
             }
             Some(publish_response::Outcome::Receipt(receipt)) => topic_outcomes(Ok(receipt), extra_outcomes)?,
             None => return Err(missing_outcome()),
@@ -325,6 +331,7 @@ impl Driver {
         }
     }
 
+    /// Returns capacity to the window, and wakes waiting flushes.
     fn release(&self, permits: Permits) {
         self.shared.window.bytes.add_permits(permits.bytes);
         self.shared.window.messages.add_permits(permits.messages);
@@ -333,14 +340,14 @@ impl Driver {
 
     fn expire(&mut self) {
         let (now, after) = (Instant::now(), self.options.timeout);
-        let sent = PublishError::TimedOut { after, last: self.last_error.clone() };
-        let unsent = PublishError::NotSent { after, last: self.last_error.clone() };
-        let mut permits = self.unconfirmed.expire(now, &sent, &unsent);
-        permits += self.shared.queue().expire(now, &sent, &unsent);
+        let sent_error = PublishError::TimedOut { after, last: self.last_error.clone() };
+        let unsent_error = PublishError::NotSent { after, last: self.last_error.clone() };
+        let mut permits = self.unconfirmed.expire(now, &sent_error, &unsent_error);
+        permits += self.shared.queue().expire(now, &sent_error, &unsent_error);
         self.release(permits);
     }
 
-    /// Awaits `other` while continuing to fail messages that time out.
+    /// Awaits the future `other` while continuing to fail messages that time out.
     async fn with_expiry<T>(&mut self, other: impl Future<Output = T>) -> T {
         tokio::pin!(other);
         loop {
@@ -392,8 +399,9 @@ impl Driver {
             timeout_ms: u64::try_from(self.options.session_timeout.as_millis()).unwrap_or(u64::MAX),
         };
         let client = self.client.clone();
-        let opening = client
-            .call(request, |channel, request| async move { client_of(channel).open_session(request).await });
+        let opening = client.call(request, |channel, request| async move {
+            publisher_client(channel).open_session(request).await
+        });
         match self.with_expiry(opening).await.result {
             Ok(opened) => {
                 if self.options.prefer_leader {
@@ -419,7 +427,7 @@ impl Driver {
             topic: self.topic.clone(),
             session: session.get(),
         };
-        let _ = timeout(CLOSE_TIMEOUT, client_of(channel).close_session(request)).await;
+        let _ = timeout(CLOSE_TIMEOUT, publisher_client(channel).close_session(request)).await;
     }
 }
 
@@ -445,7 +453,7 @@ fn topic_outcomes(
     for outcome in extra_outcomes {
         outcomes.push(match outcome.outcome {
             Some(topic_outcome::Outcome::Receipt(receipt)) => Ok(receipt),
-            Some(topic_outcome::Outcome::Error(error)) => Err(refused_of(&error)),
+            Some(topic_outcome::Outcome::Error(error)) => Err(to_publish_error(&error)),
             None => return Err(missing_outcome()),
         });
     }
@@ -453,7 +461,7 @@ fn topic_outcomes(
 }
 
 /// Converts the error of one topic in a request. Such errors are never retryable.
-fn refused_of(error: &v1::Error) -> PublishError {
+fn to_publish_error(error: &v1::Error) -> PublishError {
     PublishError::Refused(refusal_of_error(error))
 }
 
@@ -465,7 +473,7 @@ fn missing_outcome() -> Failure {
     Failure::retry(Reason::Unavailable, "the response has no outcome")
 }
 
-fn client_of(channel: Channel) -> PublisherClient<Channel> {
+fn publisher_client(channel: Channel) -> PublisherClient<Channel> {
     PublisherClient::new(channel)
         .max_decoding_message_size(CLIENT_BYTES_MAX)
         .max_encoding_message_size(CLIENT_BYTES_MAX)

@@ -191,11 +191,11 @@ impl ShardPublisher {
     ) -> Result<Confirmation, PublishError> {
         let permits = (messages.len(), bytes);
         self.window().reserve(permits.0, permits.1).await?;
-        let (sender, confirmed) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.enqueue(permits, ConfirmSender::Messages(sender), |queue, waiter| {
             Ok((queue.put(topic, messages, bytes, waiter), ()))
         })?;
-        Ok(Confirmation(confirmed))
+        Ok(Confirmation(receiver))
     }
 
     /// Queues messages for one topic, given with their sizes, in as few parts as possible. A message with an ID is a
@@ -209,12 +209,12 @@ impl ShardPublisher {
         let mut rest = messages.into_iter().peekable();
         let messages_max = BATCH_MESSAGES_MAX.min(self.window().messages_max());
         while rest.peek().is_some() {
-            let (mut part, mut bytes, mut alone) = (Vec::new(), 0, false);
+            let (mut part, mut bytes, mut has_id) = (Vec::new(), 0, false);
             while let Some((size, message)) = rest.next_if(|(size, message)| {
                 let fits = part.len() < messages_max && bytes + size <= BATCH_BYTES_MAX;
-                part.is_empty() || (fits && !alone && message.message_id.is_empty())
+                part.is_empty() || (fits && !has_id && message.message_id.is_empty())
             }) {
-                alone = !message.message_id.is_empty();
+                has_id = !message.message_id.is_empty();
                 part.push(message);
                 bytes += size;
             }
@@ -234,12 +234,12 @@ impl ShardPublisher {
         // A commit with more messages than the window takes the entire window, and must not release more than that.
         let permits = (messages.len().clamp(1, self.window().messages_max()), bytes);
         self.window().reserve(permits.0, permits.1).await?;
-        let (sender, confirmed) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let sequence = self.enqueue(permits, ConfirmSender::Commit(sender), |queue, waiter| {
             let sequence = assign_sequence(queue)?;
             Ok((queue.put_commit(sequence, commit, &messages, waiter), sequence))
         })?;
-        Ok((CommitConfirmation(confirmed), sequence))
+        Ok((CommitConfirmation(receiver), sequence))
     }
 }
 
@@ -255,14 +255,14 @@ impl CommitMessages {
         let settlement_shards = commit.shards();
         let (commit, publishes) = commit.into_parts();
         let mut messages = Vec::with_capacity(publishes.len());
-        let (mut bytes, mut topics) = (0, 0);
+        let (mut bytes, mut topic_bytes) = (0, 0);
         for (topic, message) in publishes {
             let message = validate_message(&topic, message)?;
             bytes += encoded_bytes(&message)?;
-            topics += topic.len() + PER_MESSAGE_BYTES;
+            topic_bytes += topic.len() + PER_MESSAGE_BYTES;
             messages.push((topic, message));
         }
-        check_request_size("commit", bytes + topics + prost::Message::encoded_len(&commit))?;
+        check_request_size("commit", bytes + topic_bytes + prost::Message::encoded_len(&commit))?;
         Ok((commit, Self { messages, bytes, settlement_shards }))
     }
 
@@ -367,14 +367,14 @@ impl BatchConfirmation {
     /// The first error, after all confirmations have resolved.
     pub async fn receipts(self) -> Result<Vec<Receipt>, PublishError> {
         let mut receipts = Vec::with_capacity(self.confirmations.len());
-        let mut failed = None;
+        let mut first_error = None;
         for confirmation in self.confirmations {
             match confirmation.await {
                 Ok(receipt) => receipts.push(receipt),
-                Err(error) => failed = failed.or(Some(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        failed.map_or(Ok(receipts), Err)
+        first_error.map_or(Ok(receipts), Err)
     }
 
     /// Returns one confirmation per request, in order. The last one may stand for all messages that were not queued.
@@ -398,4 +398,5 @@ impl std::ops::AddAssign for Permits {
     }
 }
 
+/// The wire encoding of a message or a topic name.
 type Encoded = Bytes;

@@ -228,7 +228,7 @@ impl Producer {
 
     async fn enqueue(
         &self,
-        at: Option<u64>,
+        requested: Option<u64>,
         topic: &str,
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<Sequenced<Confirmation>, PublishError> {
@@ -249,22 +249,22 @@ impl Producer {
         check_request_size("request", bytes + messages.len() * PER_MESSAGE_BYTES)?;
         let permits = (messages.len(), bytes);
         self.shard_publisher.window().reserve(permits.0, permits.1).await?;
-        let (sender, confirmed) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let sequence =
             self.shard_publisher.enqueue(permits, ConfirmSender::Messages(sender), |queue, waiter| {
-                let sequence = assign_sequence(queue, at)?;
+                let sequence = assign_sequence(queue, requested)?;
                 Ok((queue.put_numbered(sequence, topic, &messages, waiter), sequence))
             })?;
-        Ok(Sequenced { sequence, confirmation: Confirmation(confirmed) })
+        Ok(Sequenced { sequence, confirmation: Confirmation(receiver) })
     }
 }
 
-fn assign_sequence(queue: &mut Queue, at: Option<u64>) -> Result<u64, PublishError> {
-    if at == Some(0) {
+fn assign_sequence(queue: &mut Queue, requested: Option<u64>) -> Result<u64, PublishError> {
+    if requested == Some(0) {
         return Err(invalid("sequence number 0 is invalid: numbers start at 1".to_owned()));
     }
-    queue.assign_sequence(at).map_err(|gap| {
-        let (at, next) = (at.unwrap_or_default(), gap.next);
+    queue.assign_sequence(requested).map_err(|gap| {
+        let (at, next) = (requested.unwrap_or_default(), gap.next);
         invalid(format!("sequence number {at} would leave a gap: the next one is {next}"))
     })
 }

@@ -1,4 +1,6 @@
 //! The queue of messages that have not been sent yet, grouped into batches. Each batch becomes one request.
+//!
+//! A [`Waiter`] is the caller of one publish call. The *window* is the publisher's limit on unconfirmed messages.
 
 use super::batch::{Batch, Waiter};
 use super::flush::FlushTracker;
@@ -14,6 +16,7 @@ use tokio::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     batches: VecDeque<Batch>,
+    /// The shared buffer that small messages are encoded into.
     arena: BytesMut,
     pub(super) flush_tracker: Arc<FlushTracker>,
     /// All handles were dropped, so no more messages will be added.
@@ -41,11 +44,11 @@ impl Queue {
         Self { next_sequence: Some(last_sequence.saturating_add(1)), ..Self::new(mandatory) }
     }
 
-    /// Returns the sequence number for a producer's request: `at` if given, which may be an old number, or else the
-    /// next one.
-    pub(super) fn assign_sequence(&mut self, at: Option<u64>) -> Result<u64, Gap> {
+    /// Returns the sequence number for a producer's request: `requested` if given, which may be an old number, or else
+    /// the next one.
+    pub(super) fn assign_sequence(&mut self, requested: Option<u64>) -> Result<u64, Gap> {
         let next = self.next_sequence.unwrap_or(1);
-        let sequence = at.unwrap_or(next);
+        let sequence = requested.unwrap_or(next);
         if sequence > next {
             return Err(Gap { next });
         }
@@ -64,7 +67,7 @@ impl Queue {
     ) -> bool {
         let waiter = waiter.register(&self.flush_tracker);
         let mut batch = Batch::sealed(waiter, Some(sequence), self.mandatory);
-        batch.add(topic, messages, &mut self.arena);
+        batch.add_messages(topic, messages, &mut self.arena);
         self.push(batch)
     }
 
@@ -81,7 +84,7 @@ impl Queue {
             self.batches.push_back(Batch::new(self.mandatory));
         }
         if let Some(batch) = self.batches.back_mut() {
-            batch.put(topic, messages, bytes, waiter, &mut self.arena);
+            batch.add_with_waiter(topic, messages, bytes, waiter, &mut self.arena);
         }
         was_empty
     }
@@ -98,7 +101,7 @@ impl Queue {
         let mut batch =
             Batch::sealed(waiter.register(&self.flush_tracker), sequence, self.mandatory).with_commit(commit);
         for (topic, message) in publishes {
-            batch.add(topic, std::slice::from_ref(message), &mut self.arena);
+            batch.add_messages(topic, std::slice::from_ref(message), &mut self.arena);
         }
         self.push(batch)
     }
@@ -136,17 +139,25 @@ impl Queue {
         std::mem::take(&mut self.batches)
     }
 
-    /// Fails timed-out messages with `unsent`, removes them, and returns their window capacity. A producer's messages
-    /// fail with `sent` instead and stay queued, because their sequence numbers are taken.
-    pub(super) fn expire(&mut self, now: Instant, sent: &PublishError, unsent: &PublishError) -> Permits {
+    /// Fails timed-out messages with `unsent_error`, removes them, and returns their window capacity. A producer's
+    /// messages fail with `sent_error` instead and stay queued, because their sequence numbers are taken.
+    pub(super) fn expire(
+        &mut self,
+        now: Instant,
+        sent_error: &PublishError,
+        unsent_error: &PublishError,
+    ) -> Permits {
         let mut permits = Permits::default();
         if self.next_sequence.is_some() {
-            let late = |batch: &&mut Batch| batch.waiters.first().is_some_and(|w| w.deadline <= now);
-            self.batches.iter_mut().take_while(late).for_each(|batch| batch.fail_timed_out(now, sent));
+            let is_overdue = |batch: &&mut Batch| batch.waiters.first().is_some_and(|w| w.deadline <= now);
+            self.batches
+                .iter_mut()
+                .take_while(is_overdue)
+                .for_each(|batch| batch.fail_timed_out(now, sent_error));
             return permits;
         }
         while let Some(batch) = self.batches.front_mut() {
-            permits += batch.expire(now, unsent);
+            permits += batch.expire(now, unsent_error);
             if !batch.waiters.is_empty() {
                 break;
             }

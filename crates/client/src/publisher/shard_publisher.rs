@@ -46,11 +46,12 @@ impl Window {
     }
 
     /// The byte permits that `bytes` needs. A message larger than the window takes the entire window.
-    pub(super) fn weight(&self, bytes: usize) -> u32 {
+    pub(super) fn byte_permits(&self, bytes: usize) -> u32 {
         u32::try_from(bytes).unwrap_or(u32::MAX).min(self.bytes_max)
     }
 
-    fn count(&self, messages: usize) -> u32 {
+    /// The message permits that `messages` needs, at most the entire window.
+    fn message_permits(&self, messages: usize) -> u32 {
         u32::try_from(messages).unwrap_or(u32::MAX).min(self.messages_max)
     }
 
@@ -70,8 +71,8 @@ impl Window {
 
     /// Takes capacity if it is available immediately, which avoids creating a timer.
     fn try_reserve(&self, messages: usize, bytes: usize) -> bool {
-        let messages = self.messages.try_acquire_many(self.count(messages));
-        let bytes = self.bytes.try_acquire_many(self.weight(bytes));
+        let messages = self.messages.try_acquire_many(self.message_permits(messages));
+        let bytes = self.bytes.try_acquire_many(self.byte_permits(bytes));
         match (messages, bytes) {
             (Ok(messages), Ok(bytes)) => {
                 messages.forget();
@@ -83,9 +84,9 @@ impl Window {
     }
 
     async fn acquire(&self, messages: usize, bytes: usize) -> Result<(), PublishError> {
-        let messages = self.messages.acquire_many(self.count(messages)).await;
+        let messages = self.messages.acquire_many(self.message_permits(messages)).await;
         let messages = messages.map_err(|_| PublishError::Closed)?;
-        let bytes = self.bytes.acquire_many(self.weight(bytes)).await;
+        let bytes = self.bytes.acquire_many(self.byte_permits(bytes)).await;
         // Keep the permits only once both are acquired, so that dropping the future earlier releases them.
         bytes.map_err(|_| PublishError::Closed)?.forget();
         messages.forget();
@@ -93,8 +94,8 @@ impl Window {
     }
 
     fn release(&self, messages: usize, bytes: usize) {
-        self.messages.add_permits(self.count(messages) as usize);
-        self.bytes.add_permits(self.weight(bytes) as usize);
+        self.messages.add_permits(self.message_permits(messages) as usize);
+        self.bytes.add_permits(self.byte_permits(bytes) as usize);
     }
 }
 
@@ -120,6 +121,7 @@ pub(super) struct ShardPublisher {
     handle: Arc<Handle>,
 }
 
+/// Closes the queue when the last clone of a [`ShardPublisher`] is dropped.
 #[derive(Debug)]
 struct Handle {
     shared: Arc<Shared>,
@@ -163,9 +165,9 @@ impl ShardPublisher {
         let shared = &self.handle.shared;
         let count = u32::try_from(messages).unwrap_or(u32::MAX);
         let deadline = Instant::now() + shared.window.timeout;
-        let waiter = Waiter::new(count, shared.window.weight(bytes), deadline, confirm);
+        let waiter = Waiter::new(count, shared.window.byte_permits(bytes), deadline, confirm);
         // Release the lock before waking the task.
-        let done = {
+        let result = {
             let mut queue = shared.queue();
             // The task was dropped with its runtime, and would never process the queue.
             if shared.window.messages.is_closed() {
@@ -174,7 +176,7 @@ impl ShardPublisher {
                 put(&mut queue, waiter)
             }
         };
-        match done {
+        match result {
             Ok((was_empty, value)) => {
                 if was_empty {
                     shared.wake.notify_one();
@@ -191,7 +193,7 @@ impl ShardPublisher {
     /// Resolves when all messages that were queued before this call have a result.
     pub(super) fn flush(&self) -> impl Future<Output = ()> + use<> {
         let shared = Arc::clone(&self.handle.shared);
-        let before = shared.flush_tracker.queued();
-        async move { shared.flush_tracker.wait_for(before, || shared.window.messages.is_closed()).await }
+        let queued_count = shared.flush_tracker.queued();
+        async move { shared.flush_tracker.wait_for(queued_count, || shared.window.messages.is_closed()).await }
     }
 }

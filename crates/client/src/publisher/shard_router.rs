@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// The per-shard publishers of one `Publisher`. Each starts with its first message, and all share one window.
+/// The per-shard publishers of one `Publisher`. They start on demand, and share one limit on unconfirmed messages, the
+/// [`Window`].
 #[derive(Debug)]
 pub(super) struct ShardRouter {
     client: Client,
@@ -36,10 +37,10 @@ impl ShardRouter {
     /// Resolves when all messages that were queued before this call have a result.
     pub(super) fn flush(&self) -> impl Future<Output = ()> + use<> {
         let by_shard = self.by_shard.lock().unwrap_or_else(PoisonError::into_inner);
-        let each: Vec<_> =
+        let flushes: Vec<_> =
             self.single.get().into_iter().chain(by_shard.values()).map(ShardPublisher::flush).collect();
         async move {
-            for flush in each {
+            for flush in flushes {
                 flush.await;
             }
         }

@@ -1,5 +1,9 @@
 //! Batches that have a sequence number but no result yet. They are resent unchanged on each new stream until they are
-//! answered.
+//! answered. Within a session, the cluster stores each sequence number only once.
+//!
+//! Methods that remove messages return [`Permits`]: the messages' share of the *window*, the publisher's limit on
+//! unconfirmed messages. The caller must release them. A [`crate::Producer`] numbers its batches itself, and never
+//! changes its session.
 
 use super::Encoded;
 use super::Permits;
@@ -33,7 +37,7 @@ pub(super) struct Unconfirmed {
 pub(super) enum Outcomes {
     /// The entire request failed.
     All(PublishError),
-    /// One outcome per topic, in request order.
+    /// One outcome for each run of consecutive messages to one topic, in request order.
     Each(Vec<Result<v1::Receipt, PublishError>>),
 }
 
@@ -130,14 +134,14 @@ impl Unconfirmed {
         sequence: u64,
         outcomes: Outcomes,
     ) -> Result<Permits, UnexpectedResponse> {
-        let fits = |n: &SequencedBatch| match &outcomes {
+        let is_match = |n: &SequencedBatch| match &outcomes {
             Outcomes::All(_) => n.sequence == sequence,
             // A producer can reuse a number. The response then belongs to the original request, whose topics may
             // differ.
             Outcomes::Each(_) if n.batch.sequence.is_some() => n.sequence == sequence,
             Outcomes::Each(each) => n.sequence == sequence && n.batch.outcome_count() == each.len(),
         };
-        if self.in_flight == 0 || !self.batches.front().is_some_and(fits) {
+        if self.in_flight == 0 || !self.batches.front().is_some_and(is_match) {
             return Err(UnexpectedResponse);
         }
         let Some(entry) = self.batches.pop_front() else { return Err(UnexpectedResponse) };
@@ -164,10 +168,13 @@ impl Unconfirmed {
         permits
     }
 
+    /// Fails the batches that were sent on an earlier stream with `Unknown`, and removes them.
     fn fail_possibly_stored(&mut self) -> Permits {
         let in_flight = std::mem::take(&mut self.in_flight);
-        let earlier = |(at, n): (usize, &SequencedBatch)| n.send_count > u32::from(at < in_flight);
-        let possibly_stored = self.batches.iter().enumerate().take_while(|&entry| earlier(entry)).count();
+        let was_sent_earlier =
+            |(index, n): (usize, &SequencedBatch)| n.send_count > u32::from(index < in_flight);
+        let possibly_stored =
+            self.batches.iter().enumerate().take_while(|&entry| was_sent_earlier(entry)).count();
         let mut permits = Permits::default();
         for entry in self.batches.drain(..possibly_stored) {
             simulation::reached("publish outcome lost with its session");
@@ -188,13 +195,18 @@ impl Unconfirmed {
     }
 
     pub(super) fn first_topic(&self) -> Option<Encoded> {
-        self.batches.front().and_then(|n| n.batch.first_topic())
+        self.batches.front().and_then(|entry| entry.batch.first_topic())
     }
 
     /// Fails the messages that have timed out. Sent batches and a producer's batches stay, because removing them would
     /// leave a gap in the sequence. Other messages are removed, so they are never stored. Returns the window capacity
     /// of the removed messages.
-    pub(super) fn expire(&mut self, now: Instant, sent: &PublishError, unsent: &PublishError) -> Permits {
+    pub(super) fn expire(
+        &mut self,
+        now: Instant,
+        sent_error: &PublishError,
+        unsent_error: &PublishError,
+    ) -> Permits {
         let is_used = |n: &&SequencedBatch| n.send_count > 0 || n.batch.sequence.is_some();
         let numbers_used = self.batches.iter().take_while(is_used).count();
         for entry in self.batches.iter_mut().take(numbers_used) {
@@ -202,12 +214,12 @@ impl Unconfirmed {
                 if waiter.deadline > now {
                     return Permits::default();
                 }
-                waiter.complete(Err(sent.clone()));
+                waiter.complete(Err(sent_error.clone()));
             }
         }
         let mut permits = Permits::default();
         while let Some(entry) = self.batches.get_mut(numbers_used) {
-            permits += entry.batch.expire(now, unsent);
+            permits += entry.batch.expire(now, unsent_error);
             if !entry.batch.waiters.is_empty() {
                 break;
             }

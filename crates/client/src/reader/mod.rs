@@ -55,7 +55,8 @@ pub struct StoredMessage {
 
 /// Reads the messages of a topic in offset order, and fails over to another node if necessary.
 ///
-/// A spread topic is read from all shards, unless the client has selected one. The shards' messages are merged by
+/// A topic that is spread by key is read from all shards, unless the client has selected one. The shards' messages are
+/// merged by
 /// timestamp, and each shard's messages stay in offset order.
 ///
 /// The reader stops at the end that the topic had when the read started. After a failover, it stops at the end that the
@@ -69,15 +70,15 @@ pub struct Reader {
     /// Number of messages that remain of the limit. `None`: no limit.
     remaining: Option<u64>,
     /// `next` has returned at least once.
-    started: bool,
-    ended: bool,
+    has_started: bool,
+    has_ended: bool,
 }
 
-pub(crate) fn client_of(channel: Channel) -> ReaderClient<Channel> {
+pub(crate) fn reader_client(channel: Channel) -> ReaderClient<Channel> {
     ReaderClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
 }
 
-/// Decodes the messages of a run. A malformed message does not affect the others.
+/// Decodes a run: consecutive messages of one topic. A malformed message does not affect the others.
 pub(crate) fn decode_run(
     shard: Option<u32>,
     run: v1::Run,
@@ -97,15 +98,15 @@ impl Client {
     /// Creates a reader for a topic. It sends no request until [`Reader::next`] is called.
     #[must_use]
     pub fn read(&self, topic: &str, options: ReadOptions) -> Reader {
-        let part = ShardReader::new(self.clone(), topic, &options);
+        let reader = ShardReader::new(self.clone(), topic, &options);
         Reader {
             client: self.clone(),
             topic: topic.to_owned(),
             remaining: options.limit,
-            ended: options.limit == Some(0),
+            has_ended: options.limit == Some(0),
             options,
-            shard_readers: vec![(part, None)],
-            started: false,
+            shard_readers: vec![(reader, None)],
+            has_started: false,
         }
     }
 }
@@ -113,11 +114,11 @@ impl Client {
 impl Reader {
     /// Returns the next message, or `None` at the end and after an error. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<StoredMessage, CallError>> {
-        if self.ended {
+        if self.has_ended {
             return None;
         }
         let result = match self.fetch().await {
-            result if !self.started && self.client.shard().is_none() && is_wrong_shard(&result) => {
+            result if !self.has_started && self.client.shard().is_none() && is_wrong_shard(&result) => {
                 match self.read_all_shards(result).await {
                     Ok(()) => self.fetch().await,
                     Err(error) => Err(error),
@@ -125,12 +126,12 @@ impl Reader {
             }
             result => result,
         };
-        self.started = true;
+        self.has_started = true;
         if let Some(remaining) = &mut self.remaining {
             *remaining = remaining.saturating_sub(1);
         }
         let result = result.transpose();
-        self.ended = !matches!(result, Some(Ok(_))) || self.remaining == Some(0);
+        self.has_ended = !matches!(result, Some(Ok(_))) || self.remaining == Some(0);
         result
     }
 
@@ -142,14 +143,14 @@ impl Reader {
 
     /// Returns the oldest of the shards' next messages.
     async fn fetch(&mut self) -> Result<Option<StoredMessage>, CallError> {
-        for (part, next) in &mut self.shard_readers {
+        for (reader, next) in &mut self.shard_readers {
             if next.is_none() {
-                *next = part.next().await.transpose()?;
+                *next = reader.next().await.transpose()?;
             }
         }
         let time = |next: &Option<StoredMessage>| next.as_ref().map(|next| (next.timestamp, next.shard));
-        let nexts = self.shard_readers.iter_mut().map(|(_, next)| next).filter(|next| next.is_some());
-        Ok(nexts.min_by_key(|next| time(next)).and_then(Option::take))
+        let candidates = self.shard_readers.iter_mut().map(|(_, next)| next).filter(|next| next.is_some());
+        Ok(candidates.min_by_key(|next| time(next)).and_then(Option::take))
     }
 
     /// Switches to reading all shards after `WRONG_SHARD`. Offsets are per shard, so a read from an offset keeps the
@@ -162,8 +163,8 @@ impl Reader {
             return refused.map(drop);
         }
         let shards = self.client.shard_clients().await?;
-        let part = |client| (ShardReader::new(client, &self.topic, &self.options), None);
-        self.shard_readers = shards.into_iter().map(part).collect();
+        let new_reader = |client| (ShardReader::new(client, &self.topic, &self.options), None);
+        self.shard_readers = shards.into_iter().map(new_reader).collect();
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a topic from one shard.
 
-use super::{ReadFrom, ReadOptions, StoredMessage, client_of, decode_run};
+use super::{ReadFrom, ReadOptions, StoredMessage, decode_run, reader_client};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::CallError;
@@ -24,7 +24,7 @@ pub(super) struct ShardReader {
     remaining: Option<u64>,
     /// Time of the first failure since the last response.
     failing_since: Option<Instant>,
-    ended: bool,
+    has_ended: bool,
 }
 
 impl ShardReader {
@@ -55,7 +55,7 @@ impl ShardReader {
             buffered: VecDeque::new(),
             remaining: options.limit,
             failing_since: None,
-            ended: options.limit == Some(0),
+            has_ended: options.limit == Some(0),
         }
     }
 
@@ -65,13 +65,13 @@ impl ShardReader {
             if let Some(message) = self.buffered.pop_front() {
                 return Some(message.map_err(CallError::Refused));
             }
-            if self.ended {
+            if self.has_ended {
                 return None;
             }
             if let Err((refusal, leader)) = self.fill().await {
                 self.stream = None;
                 if let Err(error) = self.back_off(refusal, leader.as_deref()).await {
-                    self.ended = true;
+                    self.has_ended = true;
                     return Some(Err(error));
                 }
             }
@@ -80,23 +80,29 @@ impl ShardReader {
 
     /// Receives the next response, opening the stream first if necessary.
     async fn fill(&mut self) -> Result<(), (Refusal, Option<String>)> {
-        let failed = |status: tonic::Status| (refusal_of(&status), leader_of(&status).map(str::to_owned));
+        let to_failure = |status: tonic::Status| (refusal_of(&status), leader_of(&status).map(str::to_owned));
         let timed_out = |_| (Refusal::new(Reason::Unavailable, "the node did not answer in time"), None);
-        let limit = self.client.options.attempt_timeout;
+        let attempt_timeout = self.client.options.attempt_timeout;
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => {
                 let Some((_, channel)) = self.route.current() else {
                     return Err((Refusal::new(Reason::Unavailable, "no node is known"), None));
                 };
-                let mut client = client_of(channel);
+                let mut client = reader_client(channel);
                 let opening = client.read(self.request.clone());
-                none.insert(timeout(limit, opening).await.map_err(timed_out)?.map_err(failed)?.into_inner())
+                none.insert(
+                    timeout(attempt_timeout, opening)
+                        .await
+                        .map_err(timed_out)?
+                        .map_err(to_failure)?
+                        .into_inner(),
+                )
             }
         };
-        match timeout(limit, stream.message()).await.map_err(timed_out)?.map_err(failed)? {
+        match timeout(attempt_timeout, stream.message()).await.map_err(timed_out)?.map_err(to_failure)? {
             Some(response) => self.handle_response(response),
-            None => self.ended = true,
+            None => self.has_ended = true,
         }
         Ok(())
     }
@@ -111,7 +117,7 @@ impl ShardReader {
         if let Some(remaining) = &mut self.remaining {
             *remaining = remaining.saturating_sub(self.buffered.len() as u64);
             self.request.limit = *remaining;
-            self.ended = *remaining == 0;
+            self.has_ended = *remaining == 0;
         }
     }
 

@@ -20,7 +20,7 @@ use std::fmt::Debug;
 /// Memory allowed per input byte. Decoding builds maps and sets: even an empty address needs a node of about 200 bytes.
 const MEMORY_PER_INPUT_BYTE: usize = 64;
 
-fn limited<T: PartialEq + Debug>(codec: &Codec<T, DecodeError>) -> Target<'_, T, DecodeError> {
+fn limited_target<T: PartialEq + Debug>(codec: &Codec<T, DecodeError>) -> Target<'_, T, DecodeError> {
     Target::new(codec).with_memory_limit(1 << 10, MEMORY_PER_INPUT_BYTE)
 }
 
@@ -33,20 +33,20 @@ pub(super) fn log_id(source: &mut Source<'_>) -> RaftLogId {
 }
 
 fn optional<T>(source: &mut Source<'_>, make: impl Fn(&mut Source<'_>) -> T) -> Option<T> {
-    source.flip().then(|| make(source))
+    source.boolean().then(|| make(source))
 }
 
 pub(super) fn vote(source: &mut Source<'_>) -> Vote {
     let (term, voter) = (source.number(), voter(source));
-    if source.flip() { Vote::new_committed(term, voter) } else { Vote::new(term, voter) }
+    if source.boolean() { Vote::new_committed(term, voter) } else { Vote::new(term, voter) }
 }
 
 pub(super) fn membership(source: &mut Source<'_>) -> Membership {
     let nodes: BTreeMap<Voter, Peer> =
         (0..=source.below(5)).map(|_| (voter(source), Peer { address: source.text() })).collect();
-    let all: Vec<Voter> = nodes.keys().copied().collect();
-    let some: BTreeSet<Voter> = all[..=source.below(all.len())].iter().copied().collect();
-    let configs = if source.flip() { vec![some, all.into_iter().collect()] } else { vec![some] };
+    let members: Vec<Voter> = nodes.keys().copied().collect();
+    let voters: BTreeSet<Voter> = members[..=source.below(members.len())].iter().copied().collect();
+    let configs = if source.boolean() { vec![voters, members.into_iter().collect()] } else { vec![voters] };
     Membership::new(configs, nodes).unwrap()
 }
 
@@ -54,7 +54,7 @@ pub(super) fn payload(source: &mut Source<'_>) -> Payload {
     match source.byte() % 3 {
         0 => Payload::Blank,
         1 => Payload::Membership(membership(source)),
-        _ => Payload::Normal(EntryData::new(source.bytes(40).into(), source.flip())),
+        _ => Payload::Normal(EntryData::new(source.bytes(40).into(), source.boolean())),
     }
 }
 
@@ -78,7 +78,7 @@ fn fuzz_append() {
             Ok((append.vote, append.prev_log_id, append.leader_commit, append.entries))
         },
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
         let entry = |source: &mut Source<'_>| Entry { log_id: log_id(source), payload: payload(source) };
         let entries = (0..source.below(4)).map(|_| entry(source)).collect();
@@ -93,7 +93,7 @@ fn fuzz_append_response() {
         encode: |response| encode_append_response(response).to_vec(),
         decode: |bytes| decode_append_response(Bytes::copy_from_slice(bytes)),
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
         let response = match source.byte() % 3 {
             0 => Ok(optional(source, log_id)),
@@ -110,7 +110,7 @@ fn fuzz_vote() {
         encode: encode_vote,
         decode: |bytes| decode_vote(Bytes::copy_from_slice(bytes)),
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
         let vote = vote(source);
         target.check(source, seen, &vote);
@@ -123,10 +123,10 @@ fn fuzz_vote_request() {
         encode: |request| encode_vote_request(request).to_vec(),
         decode: |bytes| decode_vote_request(Bytes::copy_from_slice(bytes)),
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
         let mut request = VoteRequest::new(vote(source), optional(source, log_id));
-        request.leadership_transfer = source.flip();
+        request.leadership_transfer = source.boolean();
         target.check(source, seen, &request);
     });
 }
@@ -137,9 +137,9 @@ fn fuzz_vote_response() {
         encode: |response| encode_vote_response(response).to_vec(),
         decode: |bytes| decode_vote_response(Bytes::copy_from_slice(bytes)),
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
-        let response = VoteResponse::new(vote(source), optional(source, log_id), source.flip());
+        let response = VoteResponse::new(vote(source), optional(source, log_id), source.boolean());
         target.check(source, seen, &response);
     });
 }
@@ -150,7 +150,7 @@ fn fuzz_transfer() {
         encode: |request| encode_transfer(request).to_vec(),
         decode: |bytes| decode_transfer(Bytes::copy_from_slice(bytes)),
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
         let request = TransferRequest::new(vote(source), voter(source), optional(source, log_id));
         target.check(source, seen, &request);
@@ -163,7 +163,7 @@ fn fuzz_transfer_response() {
         encode: |response| encode_transfer_response(response).to_vec(),
         decode: |bytes| decode_transfer_response(Bytes::copy_from_slice(bytes)),
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
         let response = match source.byte() % 3 {
             0 => Ok(()),
@@ -183,7 +183,7 @@ fn fuzz_log_entry() {
         encode: |(payload, _)| encode_payload(payload).0.to_vec(),
         decode: |bytes| Ok((decode_payload(Bytes::copy_from_slice(bytes), true)?, true)),
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
         let payload = match payload(source) {
             // The block flag is stored outside these bytes.
@@ -191,7 +191,7 @@ fn fuzz_log_entry() {
             payload => payload,
         };
         target.check(source, seen, &(payload, true));
-        let _ = batch_of(source.bytes(20).into());
+        let _ = extract_batch(source.bytes(20).into());
     });
 }
 
@@ -201,7 +201,7 @@ fn fuzz_snapshot_meta() {
         encode: encode_snapshot_meta,
         decode: |bytes| decode_snapshot_meta(Bytes::copy_from_slice(bytes)),
     };
-    let target = limited(&codec);
+    let target = limited_target(&codec);
     run!(|source, seen| {
         let last_membership = StoredMembership::new(optional(source, log_id), membership(source));
         let meta = SnapshotMeta { last_log_id: optional(source, log_id), last_membership };

@@ -13,14 +13,14 @@ pub enum DecodeError {
         what: &'static str,
     },
     /// The format version is unknown.
-    #[error("{what} has format {found}, this version reads up to {known}")]
+    #[error("{what} has format {found}, this version reads up to {supported}")]
     Version {
         /// Name of the value being decoded.
         what: &'static str,
         /// The version in the input.
         found: u8,
         /// The newest supported version.
-        known: u8,
+        supported: u8,
     },
     /// A tag or flag has an unknown value.
     #[error("{what} has the unknown tag {found}")]
@@ -53,31 +53,31 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// Starts decoding, and checks that the first byte is the version `known`. `what` names the value in errors.
-    pub(crate) fn versioned(what: &'static str, bytes: Bytes, known: u8) -> Result<Self, DecodeError> {
+    /// Starts decoding, and checks that the first byte is the `supported` version. `what` names the value in errors.
+    pub(crate) fn versioned(what: &'static str, bytes: Bytes, supported: u8) -> Result<Self, DecodeError> {
         let mut input = Self { what, rest: bytes };
         match input.u8()? {
-            found if found == known => Ok(input),
-            found => Err(DecodeError::Version { what, found, known }),
+            found if found == supported => Ok(input),
+            found => Err(DecodeError::Version { what, found, supported }),
         }
     }
 
-    fn need(&self, bytes: usize) -> Result<(), DecodeError> {
+    fn ensure_remaining(&self, bytes: usize) -> Result<(), DecodeError> {
         if self.rest.remaining() < bytes { Err(DecodeError::Truncated { what: self.what }) } else { Ok(()) }
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
-        self.need(1)?;
+        self.ensure_remaining(1)?;
         Ok(self.rest.get_u8())
     }
 
     pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
-        self.need(4)?;
+        self.ensure_remaining(4)?;
         Ok(self.rest.get_u32_le())
     }
 
     pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
-        self.need(8)?;
+        self.ensure_remaining(8)?;
         Ok(self.rest.get_u64_le())
     }
 
@@ -91,7 +91,7 @@ impl Input {
 
     /// Reads `len` bytes without copying.
     pub(crate) fn bytes(&mut self, len: usize) -> Result<Bytes, DecodeError> {
-        self.need(len)?;
+        self.ensure_remaining(len)?;
         Ok(self.rest.split_to(len))
     }
 
@@ -99,7 +99,7 @@ impl Input {
     /// allocates to a multiple of the input size.
     pub(crate) fn count(&mut self, bytes_each: usize) -> Result<usize, DecodeError> {
         let count = usize::try_from(self.u32()?).map_err(|_| DecodeError::Truncated { what: self.what })?;
-        self.need(count.saturating_mul(bytes_each))?;
+        self.ensure_remaining(count.saturating_mul(bytes_each))?;
         Ok(count)
     }
 

@@ -1,4 +1,4 @@
-//! The encoding of a group's membership:
+//! The encoding of a group's membership. A *config* is a set of voters; there are two during joint consensus.
 //!
 //! ```text
 //! [configs u32] { [voters u32] { [node u64][incarnation u64] } }

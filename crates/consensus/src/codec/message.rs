@@ -27,7 +27,8 @@ pub(crate) type TransferResponse = openraft::raft::TransferLeaderResponse<TypeCo
 
 const VERSION: u8 = 1;
 /// Size of an entry's header in an append request: term, index, flags and length.
-const ENTRY_HEADER: usize = 21;
+const ENTRY_HEADER_BYTES: usize = 21;
+/// Flag of an entry that contains a block, that is, message payloads.
 const FLAG_BLOCK: u8 = 1;
 
 pub(crate) fn encode_append(request: &AppendRequest) -> Parts {
@@ -40,9 +41,9 @@ pub(crate) fn encode_append(request: &AppendRequest) -> Parts {
     put_log_id_option(out, request.prev_log_id.as_ref());
     put_log_id_option(out, request.leader_commit.as_ref());
     put_count(out, encoded.len());
-    for (entry, (bytes, block)) in request.entries.iter().zip(&encoded) {
+    for (entry, (bytes, has_block)) in request.entries.iter().zip(&encoded) {
         put_log_id(out, &entry.log_id);
-        out.put_u8(if *block { FLAG_BLOCK } else { 0 });
+        out.put_u8(if *has_block { FLAG_BLOCK } else { 0 });
         put_count(out, bytes.len());
     }
     encoded.iter().for_each(|(bytes, _)| parts.put(bytes));
@@ -54,17 +55,17 @@ pub(crate) fn decode_append(bytes: Bytes) -> Result<AppendRequest, DecodeError> 
     let vote = get_vote(&mut input)?;
     let prev_log_id = get_log_id_option(&mut input)?;
     let leader_commit = get_log_id_option(&mut input)?;
-    let count = input.count(ENTRY_HEADER)?;
+    let count = input.count(ENTRY_HEADER_BYTES)?;
     let mut headers = Vec::with_capacity(count);
     for _ in 0..count {
         let id = input.log_id()?;
-        let block = input.flag()?;
-        headers.push((id, block, input.u32()?));
+        let has_block = input.flag()?;
+        headers.push((id, has_block, input.u32()?));
     }
     let mut entries = Vec::with_capacity(count);
-    for (id, block, len) in headers {
+    for (id, has_block, len) in headers {
         let len = usize::try_from(len).map_err(|_| input.invalid())?;
-        let payload = decode_payload(input.bytes(len)?, block)?;
+        let payload = decode_payload(input.bytes(len)?, has_block)?;
         entries.push(Entry { log_id: raft_log_id(id), payload });
     }
     input.end()?;
@@ -79,9 +80,9 @@ pub(crate) fn encode_append_response(response: &AppendResponse) -> Bytes {
             out.put_u8(0);
             put_log_id_option(&mut out, matching.as_ref());
         }
-        Err(StreamAppendError::Conflict(at)) => {
+        Err(StreamAppendError::Conflict(conflict)) => {
             out.put_u8(1);
-            put_log_id(&mut out, at);
+            put_log_id(&mut out, conflict);
         }
         Err(StreamAppendError::HigherVote(vote)) => {
             out.put_u8(2);
@@ -97,7 +98,7 @@ pub(crate) fn decode_append_response(bytes: Bytes) -> Result<AppendResponse, Dec
         0 => Ok(get_log_id_option(&mut input)?),
         1 => Err(StreamAppendError::Conflict(raft_log_id(input.log_id()?))),
         2 => Err(StreamAppendError::HigherVote(get_vote(&mut input)?)),
-        found => return Err(input.unknown_tag(found)),
+        tag => return Err(input.unknown_tag(tag)),
     };
     input.end()?;
     Ok(response)
@@ -188,7 +189,7 @@ pub(crate) fn decode_transfer_response(bytes: Bytes) -> Result<TransferResponse,
             let expected = get_log_id_option(&mut input)?;
             Err(TransferLeaderError::LogNotFlushed { expected, actual: get_log_id_option(&mut input)? })
         }
-        found => return Err(input.unknown_tag(found)),
+        tag => return Err(input.unknown_tag(tag)),
     };
     input.end()?;
     Ok(response)

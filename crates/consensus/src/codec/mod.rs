@@ -24,6 +24,6 @@ pub(crate) use message::{
     encode_append_response, encode_transfer, encode_transfer_response, encode_vote_request,
     encode_vote_response,
 };
-pub(crate) use record::{batch_of, decode_entry, encode_payload};
+pub(crate) use record::{decode_entry, encode_payload, extract_batch};
 pub(crate) use snapshot::{decode_snapshot_meta, encode_snapshot_meta};
 pub(crate) use vote::{decode_vote, encode_vote};

@@ -1,7 +1,8 @@
 //! The encoding of a Raft entry's payload, in the log and on the wire.
 //!
-//! A first byte below [`RESERVED`] is the version byte of a batch in the state machine's encoding. A batch therefore
-//! needs no prefix, and its messages are never copied to add one. Higher values are the tags defined in this file.
+//! A *batch* is the content of a normal entry: a timestamp, operations and their messages. A first byte below
+//! [`TAG_MIN`] is the version byte of a batch in the state machine's encoding. A batch therefore needs no prefix, and
+//! its messages are never copied to add one. Higher values are the tags defined in this file.
 
 use super::membership::{get_membership, put_membership};
 use super::{DecodeError, Input};
@@ -9,8 +10,8 @@ use crate::type_config::{Entry, EntryData, Payload, raft_log_id};
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::Record;
 
-/// The lowest tag. The state machine's entry versions must stay below it.
-const RESERVED: u8 = 0xF0;
+/// The lowest tag. The state machine's entry versions must stay below this value.
+const TAG_MIN: u8 = 0xF0;
 /// Tag of the blank entry that a new leader appends first.
 const BLANK: u8 = 0xF0;
 /// Tag of a membership entry in format 1.
@@ -18,7 +19,7 @@ const MEMBERSHIP: u8 = 0xF1;
 /// Tag for application data that is empty or begins with a reserved byte. Real batches never need it.
 const ESCAPED: u8 = 0xF2;
 
-/// Encodes a payload. Also returns whether it contains a block of messages.
+/// Encodes a Raft payload. Also returns whether the entry has a block, that is, contains user messages.
 pub(crate) fn encode_payload(payload: &Payload) -> (Bytes, bool) {
     match payload {
         Payload::Blank => (Bytes::from_static(&[BLANK]), false),
@@ -28,14 +29,14 @@ pub(crate) fn encode_payload(payload: &Payload) -> (Bytes, bool) {
             put_membership(&mut out, membership);
             (out.freeze(), false)
         }
-        Payload::Normal(data) if data.bytes.first().is_some_and(|first| *first < RESERVED) => {
-            (data.bytes.clone(), data.block)
+        Payload::Normal(data) if data.bytes.first().is_some_and(|first| *first < TAG_MIN) => {
+            (data.bytes.clone(), data.has_block)
         }
         Payload::Normal(data) => {
             let mut out = BytesMut::with_capacity(data.bytes.len() + 1);
             out.put_u8(ESCAPED);
             out.put_slice(&data.bytes);
-            (out.freeze(), data.block)
+            (out.freeze(), data.has_block)
         }
     }
 }
@@ -44,10 +45,10 @@ pub(crate) fn encode_payload(payload: &Payload) -> (Bytes, bool) {
 ///
 /// # Errors
 /// If the bytes are malformed.
-pub(crate) fn decode_payload(bytes: Bytes, block: bool) -> Result<Payload, DecodeError> {
+pub(crate) fn decode_payload(bytes: Bytes, has_block: bool) -> Result<Payload, DecodeError> {
     match bytes.first() {
         None => Err(DecodeError::Truncated { what: "entry" }),
-        Some(first) if *first < RESERVED => Ok(Payload::Normal(EntryData::new(bytes, block))),
+        Some(first) if *first < TAG_MIN => Ok(Payload::Normal(EntryData::new(bytes, has_block))),
         Some(&BLANK) if bytes.len() == 1 => Ok(Payload::Blank),
         Some(&BLANK) => Err(DecodeError::Trailing { what: "blank entry", bytes: bytes.len() - 1 }),
         Some(&MEMBERSHIP) => {
@@ -56,8 +57,8 @@ pub(crate) fn decode_payload(bytes: Bytes, block: bool) -> Result<Payload, Decod
             input.end()?;
             Ok(Payload::Membership(membership))
         }
-        Some(&ESCAPED) => Ok(Payload::Normal(EntryData::new(bytes.slice(1..), block))),
-        Some(found) => Err(DecodeError::UnknownTag { what: "entry", found: *found }),
+        Some(&ESCAPED) => Ok(Payload::Normal(EntryData::new(bytes.slice(1..), has_block))),
+        Some(tag) => Err(DecodeError::UnknownTag { what: "entry", found: *tag }),
     }
 }
 
@@ -66,11 +67,11 @@ pub(crate) fn decode_payload(bytes: Bytes, block: bool) -> Result<Payload, Decod
 /// # Errors
 /// If the record's bytes are malformed.
 pub(crate) fn decode_entry(record: Record) -> Result<Entry, DecodeError> {
-    Ok(Entry { log_id: raft_log_id(record.id), payload: decode_payload(record.bytes, record.block)? })
+    Ok(Entry { log_id: raft_log_id(record.id), payload: decode_payload(record.bytes, record.has_block)? })
 }
 
 /// Returns the batch in an entry's bytes without copying, or `None` for a blank, membership or malformed entry.
-pub(crate) fn batch_of(bytes: Bytes) -> Option<Bytes> {
+pub(crate) fn extract_batch(bytes: Bytes) -> Option<Bytes> {
     match decode_payload(bytes, false) {
         Ok(Payload::Normal(data)) => Some(data.bytes),
         Ok(Payload::Blank | Payload::Membership(_)) | Err(_) => None,

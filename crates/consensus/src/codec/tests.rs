@@ -164,7 +164,7 @@ fn batch_is_encoded_and_decoded_without_a_copy() {
     let (bytes, block) = encode_payload(&Payload::Normal(EntryData::new(batch.clone(), true)));
     assert!(block);
     assert_eq!(bytes.as_ptr(), batch.as_ptr());
-    assert_eq!(batch_of(bytes).unwrap().as_ptr(), batch.as_ptr());
+    assert_eq!(extract_batch(bytes).unwrap().as_ptr(), batch.as_ptr());
 }
 
 #[test]

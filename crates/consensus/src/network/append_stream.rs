@@ -32,7 +32,7 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 /// The destination and settings of an append stream.
 pub(super) struct AppendTarget {
     pub(super) channel: Channel,
-    /// The template for each request: link and group, without data.
+    /// The template for each request: sender, receiver and group, without data.
     pub(super) frame: Frame,
     pub(super) replica: Arc<Replica>,
     /// How long a request may remain unanswered. An idle stream has no timeout. openraft has no timeout of its own
@@ -51,6 +51,7 @@ pub(super) struct AppendStream<S> {
     /// `None` when there is nothing more to send.
     frames: Option<mpsc::Sender<VectoredMessage<Frame>>>,
     responses: Streaming<Frame>,
+    /// Number of requests that were sent and have no response yet.
     unanswered: u64,
     /// When the oldest unanswered request times out.
     deadline: Instant,
@@ -97,8 +98,8 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
 
     /// Returns the responses, until the stream fails or both sides have finished.
     pub(super) fn responses(self) -> impl Stream<Item = Result<AppendResponse, RpcError>> + Send {
-        stream::unfold(Some(self), |open| async move {
-            let mut open = open?;
+        stream::unfold(Some(self), |state| async move {
+            let mut open = state?;
             let response = open.next().await?;
             // openraft stops polling after an error.
             let open = response.is_ok().then_some(open);
@@ -159,9 +160,9 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
 
 /// Waits until the log has entries after the last one sent, or until the delay has expired.
 async fn wait_for_new_entries(commit_delay: Option<(u64, Instant)>, appended: &mut watch::Receiver<u64>) {
-    let Some((sent, until)) = commit_delay else { return };
+    let Some((sent_index, until)) = commit_delay else { return };
     // The sender belongs to the replica, which outlives the stream.
-    drop(timeout_at(until, appended.wait_for(|last| *last > sent)).await);
+    drop(timeout_at(until, appended.wait_for(|last| *last > sent_index)).await);
 }
 
 impl AppendTarget {

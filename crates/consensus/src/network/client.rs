@@ -46,12 +46,12 @@ impl ClientFactory {
         Self { peers, replica }
     }
 
-    fn client(&self, target: Voter, peer: &Peer, unary: bool) -> Client {
+    fn client(&self, target: Voter, peer: &Peer, is_unary: bool) -> Client {
         Client {
             channel: self.peers.channel(&peer.address).map_err(|error| AnyError::new(&error)),
             link: self.peers.link(target),
             group: self.replica.group().get(),
-            unary,
+            is_unary,
             request_timeout: self.peers.options().request_timeout,
             transfer_idle_timeout: self.peers.options().transfer_idle_timeout,
             replica: Arc::clone(&self.replica),
@@ -76,10 +76,11 @@ impl RaftNetworkFactory<TypeConfig> for ClientFactory {
 pub(crate) struct Client {
     /// The channel to the peer, or the error if its address is invalid.
     channel: Result<Channel, AnyError>,
+    /// The cluster, sender and receiver that every frame names.
     link: Link,
     group: u64,
     /// Whether appends are unary calls instead of a stream. True for the heartbeat client.
-    unary: bool,
+    is_unary: bool,
     request_timeout: Duration,
     transfer_idle_timeout: Duration,
     replica: Arc<Replica>,
@@ -180,7 +181,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             // openraft's backoff sleeps inside `input`. Connecting before the first request was taken from it would
             // never back off, and reconnect to a dead peer in a hot loop.
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
-            if this.unary {
+            if this.is_unary {
                 return this.append_once(first, option.hard_ttl()).await;
             }
             Ok(AppendStream::open(this.append_target()?, first, input).await?.responses().boxed())

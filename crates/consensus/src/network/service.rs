@@ -1,4 +1,6 @@
 //! The server side of the gRPC service `quorate.peer.v1.Raft`.
+//!
+//! Each request names its group and carries a *link*: the cluster id, the sender and the intended receiver.
 
 use super::peers::LinkError;
 use super::repair_requests::find_entry;
@@ -45,9 +47,9 @@ impl RaftService {
 
 /// Returns the group's Raft instance if it may vote for a candidate whose log ends at `last`.
 ///
-/// A replica that was removed from this node may have helped to commit entries that its successor does not have yet.
-/// Until the successor has caught up, it refuses candidates whose log is behind that of the removed replica (Raft
-/// §5.4.1).
+/// An earlier replica of the group, since removed from this node, may have helped to commit entries that the current
+/// replica does not have yet. Until the current replica has caught up, it refuses candidates whose log is behind that
+/// of the removed replica (Raft §5.4.1).
 fn raft_if_eligible(group: &Group, last: Option<LogId>) -> Result<&Raft, Status> {
     match group.replica().storage().catch_up_target().filter(|required| last < Some(*required)) {
         Some(required) => Err(Status::unavailable(format!(
@@ -196,8 +198,8 @@ impl raft_server::Raft for RaftService {
             return Err(no_group(header.group));
         };
         let (replies, queue) = mpsc::channel(1);
-        let idle = self.groups.peers().options().transfer_idle_timeout;
-        tokio::spawn(receive_snapshot(receiver, header, frames, replies, idle));
+        let idle_timeout = self.groups.peers().options().transfer_idle_timeout;
+        tokio::spawn(receive_snapshot(receiver, header, frames, replies, idle_timeout));
         Ok(Response::new(ReceiverStream::new(queue).boxed()))
     }
 }

@@ -1,7 +1,9 @@
 //! Receives a snapshot from a peer.
 //!
-//! The receiver first lists the blocks that it already holds, so that the sender can skip them. Blocks are written to
-//! storage as they arrive, and rows are buffered in memory. The snapshot is installed when the end frame arrives.
+//! A snapshot consists of the state machine's rows and the *live blocks*: the message payloads, one block per log
+//! entry, that the rows reference. The receiver first lists the blocks that it already holds, so that the sender can
+//! skip them. Blocks are written to storage as they arrive, and rows are buffered in memory. The snapshot is installed
+//! when the end frame arrives.
 
 use crate::codec::{self, DecodeError};
 use crate::registry::RegistryState;
@@ -109,12 +111,13 @@ impl InstallTarget {
         vote: Vote,
         meta: SnapshotMeta,
         rows: Vec<Row>,
-        live: Vec<u64>,
+        live_blocks: Vec<u64>,
     ) -> Result<Vote, ReceiveError> {
         match self {
             Self::Running { raft, .. } => {
                 commit_if_in_log(raft, vote, &meta).await?;
-                let snapshot = openraft::Snapshot { meta, snapshot: Arc::new(Image::received(rows, live)) };
+                let snapshot =
+                    openraft::Snapshot { meta, snapshot: Arc::new(Image::received(rows, live_blocks)) };
                 let answer =
                     raft.install_full_snapshot(vote, snapshot).await.map_err(|_| ReceiveError::Stopped)?;
                 Ok(answer.vote)
@@ -127,7 +130,7 @@ impl InstallTarget {
                 if storage.checkpoint_metadata().await.0.is_some_and(|applied| last.index <= applied.index) {
                     return Err(ReceiveError::Outdated);
                 }
-                storage.install(codec::encode_snapshot_meta(&meta), last, rows, live).await?;
+                storage.install(codec::encode_snapshot_meta(&meta), last, rows, live_blocks).await?;
                 tracing::info!(group = %storage.id(), %last, "installed a snapshot to replace damaged entries");
                 storage.vote().map_or(Ok(vote), |own| Ok(codec::decode_vote(own.into())?))
             }
@@ -160,7 +163,7 @@ pub(super) async fn receive_snapshot(
     idle_timeout: Duration,
 ) {
     let result = receive_and_install(&target, header, frames, &replies, idle_timeout).await;
-    let last = match result {
+    let final_reply = match result {
         Ok(vote) => Ok(reply(snapshot_reply::Reply::Installed(codec::encode_vote(&vote).into()))),
         Err(error) => {
             tracing::warn!(group = target.storage().id().get(), %error, "failed to receive a snapshot");
@@ -168,7 +171,7 @@ pub(super) async fn receive_snapshot(
         }
     };
     // The sender may have disconnected.
-    drop(replies.send(last).await);
+    drop(replies.send(final_reply).await);
 }
 
 fn reply(reply: snapshot_reply::Reply) -> SnapshotReply {
@@ -185,11 +188,11 @@ async fn receive_and_install(
     let vote = codec::decode_vote(header.vote)?;
     let meta = codec::decode_snapshot_meta(header.meta)?;
     // The blocks reported as held must still exist when the snapshot is installed.
-    let _held = target.prevent_block_drops();
+    let _drop_guard = target.prevent_block_drops();
     let storage = target.storage();
     send_held_blocks(&target.stable_blocks().await, replies).await?;
     let mut rows = Vec::new();
-    let (mut blocks, mut unsynced) = (0, 0);
+    let (mut blocks, mut unsynced_bytes) = (0, 0);
     let end = loop {
         let frame = timeout(idle_timeout, frames.message()).await.map_err(|_| ReceiveError::Stalled)??;
         match frame.and_then(|frame| frame.frame).ok_or(ReceiveError::Ended)? {
@@ -200,11 +203,11 @@ async fn receive_and_install(
             }
             snapshot_frame::Frame::Block(block) => {
                 let id = LogId { term: block.term, index: block.index };
-                unsynced += block.data.len();
+                unsynced_bytes += block.data.len();
                 storage.receive_block(id, block.data)?;
-                if unsynced >= UNSYNCED_BYTES_MAX {
+                if unsynced_bytes >= UNSYNCED_BYTES_MAX {
                     storage.sync().await?;
-                    unsynced = 0;
+                    unsynced_bytes = 0;
                 }
                 blocks += 1;
             }

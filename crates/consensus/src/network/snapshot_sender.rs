@@ -1,5 +1,6 @@
-//! Sends a snapshot to a peer: first the state machine's rows, then the blocks of message payloads that the rows
-//! reference and the receiver lacks.
+//! Sends a snapshot to a peer: first the state machine's rows, then the blocks that the receiver lacks. A *block* holds
+//! the message payloads of one log entry, and is *live* if the rows reference it. The rows and the list of live blocks
+//! come from an [`Image`].
 
 use super::client::stub_for;
 use super::peers::Peers;
@@ -110,28 +111,30 @@ async fn transfer(
     sender.send(snapshot_frame::Frame::Header(header)).await?;
     let opened = timeout(idle_timeout, stub.snapshot(queue)).await.map_err(|_| SendError::Stalled)?;
     let mut replies = opened?.into_inner();
-    let held = receive_held_blocks(&mut replies, idle_timeout).await?;
+    let peer_blocks = receive_held_blocks(&mut replies, idle_timeout).await?;
     let log_guard = replica.retain_log_after(last);
     let mut rows = 0;
     for chunk in chunks(image) {
         rows += chunk.rows.len() as u64;
         sender.send(snapshot_frame::Frame::Rows(chunk)).await?;
     }
-    let blocks = send_blocks(&sender, image, replica, &held).await?;
-    sender.send(snapshot_frame::Frame::End(SnapshotEnd { rows, blocks, live: image.live.clone() })).await?;
+    let blocks = send_blocks(&sender, image, replica, &peer_blocks).await?;
+    sender
+        .send(snapshot_frame::Frame::End(SnapshotEnd { rows, blocks, live: image.live_blocks.clone() }))
+        .await?;
     // No idle timeout here: the receiver installs the snapshot in one durable write, which is slow for a large one.
-    let installed = match reply(&mut replies).await? {
+    let peer_vote = match next_reply(&mut replies).await? {
         snapshot_reply::Reply::Installed(vote) => codec::decode_vote(vote)?,
         snapshot_reply::Reply::Held(_) => return Err(SendError::UnexpectedReply),
     };
     let group = replica.group().get();
-    tracing::info!(group, rows, blocks, live = image.live.len(), elapsed = ?started.elapsed(), "snapshot sent");
+    tracing::info!(group, rows, blocks, live = image.live_blocks.len(), elapsed = ?started.elapsed(), "snapshot sent");
     let retention = LOG_RETENTION_MIN.max(started.elapsed());
     tokio::spawn(async move {
         sleep(retention).await;
         drop(log_guard);
     });
-    Ok(installed)
+    Ok(peer_vote)
 }
 
 /// Sends the live blocks that the receiver lacks or holds with a different checksum. Returns the number sent.
@@ -139,18 +142,18 @@ async fn send_blocks(
     sender: &FrameSender,
     image: &Image,
     replica: &Replica,
-    held: &BTreeMap<u64, u32>,
+    peer_blocks: &BTreeMap<u64, u32>,
 ) -> Result<u64, SendError> {
     let storage: &GroupStorage = replica.storage();
-    let ours: BTreeMap<u64, u32> = storage.held_blocks(u64::MAX).into_iter().collect();
+    let local_blocks: BTreeMap<u64, u32> = storage.held_blocks(u64::MAX).into_iter().collect();
     let mut sent = 0;
-    for &index in &image.live {
-        let crc = ours.get(&index);
-        if crc.is_some() && crc == held.get(&index) {
+    for &index in &image.live_blocks {
+        let crc = local_blocks.get(&index);
+        if crc.is_some() && crc == peer_blocks.get(&index) {
             continue;
         }
-        let gone = || SendError::BlockReleased { group: replica.group(), index };
-        let record = storage.entry_record(index).await?.ok_or_else(gone)?;
+        let released_error = || SendError::BlockReleased { group: replica.group(), index };
+        let record = storage.entry_record(index).await?.ok_or_else(released_error)?;
         let block = SnapshotBlock { term: record.id.term, index, data: record.bytes };
         sender.send(snapshot_frame::Frame::Block(block)).await?;
         sent += 1;
@@ -178,13 +181,13 @@ async fn receive_held_blocks(
     replies: &mut Streaming<SnapshotReply>,
     idle_timeout: Duration,
 ) -> Result<BTreeMap<u64, u32>, SendError> {
-    let mut held = BTreeMap::new();
+    let mut peer_blocks = BTreeMap::new();
     loop {
-        match timeout(idle_timeout, reply(replies)).await.map_err(|_| SendError::Stalled)?? {
+        match timeout(idle_timeout, next_reply(replies)).await.map_err(|_| SendError::Stalled)?? {
             snapshot_reply::Reply::Held(page) => {
-                held.extend(page.blocks.iter().map(|HeldBlock { index, crc }| (*index, *crc)));
+                peer_blocks.extend(page.blocks.iter().map(|HeldBlock { index, crc }| (*index, *crc)));
                 if page.last {
-                    return Ok(held);
+                    return Ok(peer_blocks);
                 }
             }
             snapshot_reply::Reply::Installed(_) => return Err(SendError::UnexpectedReply),
@@ -192,7 +195,7 @@ async fn receive_held_blocks(
     }
 }
 
-async fn reply(replies: &mut Streaming<SnapshotReply>) -> Result<snapshot_reply::Reply, SendError> {
+async fn next_reply(replies: &mut Streaming<SnapshotReply>) -> Result<snapshot_reply::Reply, SendError> {
     replies.message().await?.and_then(|reply| reply.reply).ok_or(SendError::Ended)
 }
 

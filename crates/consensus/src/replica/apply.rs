@@ -1,4 +1,7 @@
 //! Applies committed entries to the state machine in log order, and installs snapshots.
+//!
+//! After a start, the replica *replays* the entries that were already in its log, and discards their effects. It has
+//! *caught up* when the replay ends.
 
 use super::checkpoint::snapshot_delay;
 use super::{Image, Replica, State};
@@ -14,8 +17,9 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 /// Approximate bytes that the log adds to each entry.
-const RECORD_OVERHEAD: u64 = 48;
-/// The maintenance task is woken after this many applied bytes. Small enough for any sensible limit on bytes.
+const RECORD_OVERHEAD_BYTES: u64 = 48;
+/// The maintenance task is woken after this many applied bytes. Far below the default thresholds for checkpoints and
+/// snapshots.
 const WAKE_BYTES: u64 = 256 << 10;
 /// The maintenance task is also woken after this many changed rows.
 const WAKE_ROWS: usize = 256;
@@ -28,7 +32,7 @@ impl Replica {
     /// diverge from the other replicas.
     pub(crate) fn apply(&self, raft_entry: Entry) -> io::Result<AppliedEntry> {
         let at = log_id(&raft_entry.log_id);
-        let mut bytes = RECORD_OVERHEAD;
+        let mut bytes = RECORD_OVERHEAD_BYTES;
         let batch = match &raft_entry.payload {
             Payload::Normal(data) => {
                 bytes += data.bytes.len() as u64;
@@ -70,14 +74,14 @@ impl Replica {
         simulation::record(|| Fact::Applied { voter, group, id: at, state: hash });
         report_leases(group, &effects);
         report_evictions(group, &finished);
-        let wake = state.count_applied(bytes);
+        let should_wake = state.count_applied(bytes);
         let hints = self.leader_hints(&state);
-        let replaying = state.replay_until.is_some();
+        let is_replaying = state.replay_until.is_some();
         let caught_up = state.replay_until.is_some_and(|until| at.index >= until);
         if caught_up {
             state.replay_until = None;
         }
-        if replaying {
+        if is_replaying {
             state.history = History::new(state.machine.now());
         } else {
             state.history.record(&finished);
@@ -85,10 +89,10 @@ impl Replica {
         drop(state);
         self.applied.send_replace(at.index);
         self.publish_hints(hints);
-        if wake {
+        if should_wake {
             self.maintenance_wakeup.notify_one();
         }
-        if replaying {
+        if is_replaying {
             effects.clear();
         }
         Ok(AppliedEntry { at, replies: Replies(replies), effects, caught_up })
@@ -138,23 +142,23 @@ impl Replica {
         let encoded = codec::encode_snapshot_meta(meta);
         self.storage.install(encoded, last, rows, live).await.map_err(io::Error::other)?;
         let mut state = self.lock();
-        let replaying = state.replay_until.is_some();
+        let is_replaying = state.replay_until.is_some();
         simulation::reached("snapshot installed");
         let (voter, group, hash) = (self.me, self.group, machine.hash());
         simulation::record(|| Fact::Installed { voter, group, last, state: hash });
-        let mut next = State::new(machine, meta.last_membership.clone());
-        next.snapshot_index = Some(last.index);
-        next.snapshot_delay = snapshot_delay(self.me.node);
-        next.drop_guards = state.drop_guards;
-        next.running = state.running;
-        next.stored_snapshot = (!state.running).then(|| (meta.clone(), image));
-        *state = next;
+        let mut new_state = State::new(machine, meta.last_membership.clone());
+        new_state.snapshot_index = Some(last.index);
+        new_state.snapshot_delay = snapshot_delay(self.me.node);
+        new_state.drop_guards = state.drop_guards;
+        new_state.is_running = state.is_running;
+        new_state.stored_snapshot = (!state.is_running).then(|| (meta.clone(), image));
+        *state = new_state;
         let hints = self.leader_hints(&state);
         drop(state);
         self.applied.send_replace(last.index);
         self.publish_hints(hints);
         self.effects.emit(GroupEvent::Installed { group: self.group, at: last });
-        if replaying {
+        if is_replaying {
             self.effects.emit(GroupEvent::CaughtUp { group: self.group });
         }
         Ok(())
@@ -186,8 +190,9 @@ fn report_leases(group: GroupId, effects: &[Effect]) {
     }
 }
 
-fn report_evictions(group: GroupId, ended: &[FinishedRun]) {
-    for FinishedRun { subscription, topic, offset, count, outcome, .. } in ended.iter().copied() {
+/// Reports to the simulator the messages that were removed because a backlog was full.
+fn report_evictions(group: GroupId, finished: &[FinishedRun]) {
+    for FinishedRun { subscription, topic, offset, count, outcome, .. } in finished.iter().copied() {
         let (Outcome::Dropped { reason } | Outcome::DeadLettered { reason, .. }) = outcome else { continue };
         if reason == DeathReason::BacklogFull {
             simulation::record(|| Fact::Evicted { group, subscription, topic, offset, count });
@@ -198,17 +203,17 @@ fn report_evictions(group: GroupId, ended: &[FinishedRun]) {
 impl State {
     /// Accounts for an applied entry of `bytes`. Returns whether to wake the maintenance task.
     fn count_applied(&mut self, bytes: u64) -> bool {
-        let first = self.dirty_since.is_none();
-        if first {
+        let was_clean = self.dirty_since.is_none();
+        if was_clean {
             self.dirty_since = Some(Instant::now());
         }
-        let before = self.bytes_since_snapshot / WAKE_BYTES;
+        let wakes_before = self.bytes_since_snapshot / WAKE_BYTES;
         self.bytes_since_checkpoint += bytes;
         self.bytes_since_snapshot += bytes;
-        let rows = self.machine.changed_rows();
-        let rows_before = std::mem::replace(&mut self.rows_seen, rows);
-        first
-            || self.bytes_since_snapshot / WAKE_BYTES != before
+        let rows = self.machine.changed_row_count();
+        let rows_before = std::mem::replace(&mut self.last_changed_rows, rows);
+        was_clean
+            || self.bytes_since_snapshot / WAKE_BYTES != wakes_before
             || rows / WAKE_ROWS != rows_before / WAKE_ROWS
     }
 }

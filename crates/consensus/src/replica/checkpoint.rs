@@ -1,7 +1,7 @@
 //! Writes checkpoints, and decides when checkpoints and snapshots are due.
 //!
-//! A checkpoint writes the rows that changed since the previous one to the row store, and releases the blocks that the
-//! state machine has dropped.
+//! A checkpoint writes the rows that changed since the previous one to the row store, and releases the blocks (the
+//! message payloads of log entries) that the state machine has dropped.
 
 use super::{Image, Replica, State};
 use crate::codec;
@@ -60,10 +60,10 @@ impl Replica {
     }
 
     /// Whether a checkpoint is due, by time, bytes or rows.
-    pub(crate) fn checkpoint_due(&self, options: &ConsensusOptions) -> bool {
+    pub(crate) fn is_checkpoint_due(&self, options: &ConsensusOptions) -> bool {
         let state = self.lock();
         let Some(since) = state.dirty_since else { return false };
-        let (age, rows) = (since.elapsed(), state.machine.changed_rows());
+        let (age, rows) = (since.elapsed(), state.machine.changed_row_count());
         age >= options.checkpoint_interval
             || (rows >= EARLY_CHECKPOINT_ROWS
                 && age >= state.checkpoint_duration * EARLY_CHECKPOINT_PAUSE_FACTOR)
@@ -72,17 +72,18 @@ impl Replica {
     }
 
     /// Whether a snapshot is due.
-    pub(crate) fn snapshot_due(&self, options: &ConsensusOptions) -> bool {
+    pub(crate) fn is_snapshot_due(&self, options: &ConsensusOptions) -> bool {
         let state = self.lock();
         let base = state.snapshot_index.map_or(0, |index| index + 1);
         let entries = (state.applied_index() + 1).saturating_sub(base);
-        let delayed = |after: u64| after.saturating_add(after / SNAPSHOT_PHASES * state.snapshot_delay);
+        let delayed =
+            |threshold: u64| threshold.saturating_add(threshold / SNAPSHOT_PHASES * state.snapshot_delay);
         state.bytes_since_snapshot >= delayed(options.snapshot_bytes)
             || entries >= delayed(options.snapshot_entries)
     }
 
     /// Prevents checkpoints from releasing any block until the returned guard is dropped. Used while a snapshot is
-    /// received, because its sender skips the blocks that this replica has, and while an image is read.
+    /// received, because its sender skips the blocks that this replica has, and while an [`Image`] is read.
     pub(crate) fn prevent_block_drops(self: &Arc<Self>) -> BlockDropGuard {
         self.lock().drop_guards += 1;
         BlockDropGuard { replica: Arc::clone(self) }
@@ -93,9 +94,9 @@ impl State {
     fn take_checkpoint(&mut self, now: Instant) -> Option<Checkpoint> {
         self.expire_transfer_image(now);
         let pins: Vec<Arc<Image>> = self.pinned_images.iter().filter_map(std::sync::Weak::upgrade).collect();
-        let receiving = self.drop_guards > 0;
-        let needed = |index: &u64| receiving || pins.iter().any(|pin| pin.pins_block(*index, now));
-        let (kept, dropped): (Vec<u64>, Vec<u64>) = self.pending_drops.drain(..).partition(needed);
+        let is_guarded = self.drop_guards > 0;
+        let is_needed = |index: &u64| is_guarded || pins.iter().any(|pin| pin.pins_block(*index, now));
+        let (kept, dropped): (Vec<u64>, Vec<u64>) = self.pending_drops.drain(..).partition(is_needed);
         self.pending_drops = kept;
         if self.dirty_since.is_none() && dropped.is_empty() {
             return None;
@@ -103,7 +104,7 @@ impl State {
         let applied = self.machine.applied()?;
         self.dirty_since = None;
         self.bytes_since_checkpoint = 0;
-        self.rows_seen = 0;
+        self.last_changed_rows = 0;
         let meta = codec::encode_snapshot_meta(&self.meta());
         Some(Checkpoint { applied, meta, rows: self.machine.take_changes(), dropped })
     }

@@ -2,6 +2,9 @@
 //!
 //! An image is read from the row store right after a checkpoint. Encoding it from memory would block the replica for a
 //! time that grows with the state. This way the replica is blocked only while the checkpoint collects the changed rows.
+//!
+//! The rows reference *blocks*: the message payloads of log entries. An image that is being sent or backed up *pins*
+//! its blocks, so that they stay on disk.
 
 use super::{Replica, State};
 use crate::codec;
@@ -48,7 +51,7 @@ impl FrozenState {
 pub(crate) struct Image {
     pub(crate) rows: Vec<Row>,
     /// Indexes of the entries whose blocks the state needs, ascending.
-    pub(crate) live: Vec<u64>,
+    pub(crate) live_blocks: Vec<u64>,
     /// Until this time the blocks are retained even if newer entries drop them. `None` if the image is not being sent.
     pinned_until: Option<Instant>,
     /// When the image was read; `None` if other transfers may not reuse it.
@@ -56,14 +59,15 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// Creates an image from the rows of a snapshot file. It is only restored locally, never sent.
+    /// Creates an image that is never sent: the rows of a snapshot file for a local restore, or an empty placeholder
+    /// for openraft.
     pub(crate) fn stored(rows: Vec<Row>) -> Self {
-        Self { rows, live: Vec::new(), pinned_until: None, read_at: None }
+        Self { rows, live_blocks: Vec::new(), pinned_until: None, read_at: None }
     }
 
     /// Creates an image from a snapshot that the leader sent.
-    pub(crate) fn received(rows: Vec<Row>, live: Vec<u64>) -> Self {
-        Self { rows, live, pinned_until: None, read_at: None }
+    pub(crate) fn received(rows: Vec<Row>, live_blocks: Vec<u64>) -> Self {
+        Self { rows, live_blocks, pinned_until: None, read_at: None }
     }
 
     /// Loads a state machine from the rows.
@@ -77,7 +81,7 @@ impl Image {
     }
 
     pub(super) fn pins_block(&self, index: u64, now: Instant) -> bool {
-        self.pinned_until.is_some_and(|until| now < until) && self.live.binary_search(&index).is_ok()
+        self.pinned_until.is_some_and(|until| now < until) && self.live_blocks.binary_search(&index).is_ok()
     }
 
     fn is_fresh(&self, now: Instant) -> bool {
@@ -114,10 +118,10 @@ impl Replica {
     /// # Errors
     /// When storage fails, or a panic has left the state half-changed: the node must stop.
     pub(crate) async fn read_state(&self) -> io::Result<(SnapshotMeta, Vec<Row>)> {
-        let writing = self.write_changes().await.map_err(io::Error::other)?;
+        let write_guard = self.write_changes().await.map_err(io::Error::other)?;
         let Recovered { applied, meta, mut rows } =
             self.storage.recovered().await.map_err(io::Error::other)?;
-        drop(writing);
+        drop(write_guard);
         let Some(meta) = meta.filter(|_| applied.is_some()) else {
             // No entry had been applied at the time of the checkpoint, so the state is small.
             let state = self.lock();
@@ -134,21 +138,21 @@ impl Replica {
         read_at: Option<Instant>,
     ) -> io::Result<(SnapshotMeta, Arc<Image>)> {
         // Entries applied during the read may drop blocks that the rows still reference.
-        let held = self.prevent_block_drops();
+        let drop_guard = self.prevent_block_drops();
         let (meta, rows) = self.read_state().await?;
-        let mut live = Vec::new();
+        let mut live_blocks = Vec::new();
         for rows in rows.chunks(YIELD_ROWS) {
-            live.extend(rows.iter().filter_map(|row| entry_of_block(&row.key, &row.value)));
+            live_blocks.extend(rows.iter().filter_map(|row| entry_of_block(&row.key, &row.value)));
             tokio::task::yield_now().await;
         }
-        live.sort_unstable();
-        live.dedup();
-        let image = Arc::new(Image { rows, live, pinned_until: Some(until), read_at });
+        live_blocks.sort_unstable();
+        live_blocks.dedup();
+        let image = Arc::new(Image { rows, live_blocks, pinned_until: Some(until), read_at });
         let mut state = self.lock();
         state.pinned_images.retain(|pin| pin.strong_count() > 0);
         state.pinned_images.push(Arc::downgrade(&image));
         drop(state);
-        drop(held);
+        drop(drop_guard);
         Ok((meta, image))
     }
 
@@ -158,7 +162,7 @@ impl Replica {
     /// The returned image is then empty, and the sender reads the rows later with [`Self::image_to_send`].
     pub(crate) fn current_snapshot(&self) -> Option<(SnapshotMeta, Arc<Image>)> {
         let state = self.lock();
-        if !state.running {
+        if !state.is_running {
             return state.stored_snapshot.clone();
         }
         state.machine.applied()?;
@@ -167,7 +171,7 @@ impl Replica {
         Some((meta, Arc::new(Image::stored(Vec::new()))))
     }
 
-    /// Returns an image for a follower, as of entry `at_least` or a later one. Reuses a recent image if possible.
+    /// Returns an image for a follower, as of entry `check_min` or a later one. Reuses a recent image if possible.
     ///
     /// # Errors
     /// As [`Self::read_state`].
@@ -176,10 +180,10 @@ impl Replica {
         at_least: Option<LogId>,
     ) -> io::Result<(SnapshotMeta, Arc<Image>)> {
         let now = Instant::now();
-        let fits = |(meta, image): &&(SnapshotMeta, Arc<Image>)| {
+        let is_reusable = |(meta, image): &&(SnapshotMeta, Arc<Image>)| {
             image.is_fresh(now) && meta.last_log_id.as_ref().map(log_id) >= at_least
         };
-        if let Some(current) = self.lock().transfer_image.as_ref().filter(fits) {
+        if let Some(current) = self.lock().transfer_image.as_ref().filter(is_reusable) {
             return Ok(current.clone());
         }
         let current = self.read_image(now + self.options.transfer_timeout, Some(now)).await?;
@@ -212,13 +216,13 @@ impl Replica {
 
     /// Returns whether openraft has finished starting.
     pub(crate) fn is_running(&self) -> bool {
-        self.lock().running
+        self.lock().is_running
     }
 
     /// Records that a snapshot file is durable.
     pub(crate) fn snapshot_written(&self, meta: &SnapshotMeta, image: &Arc<Image>) {
         let mut state = self.lock();
-        if !state.running {
+        if !state.is_running {
             state.stored_snapshot = Some((meta.clone(), Arc::clone(image)));
         }
     }

@@ -86,7 +86,7 @@ struct State {
     /// How long the last checkpoint took.
     checkpoint_duration: Duration,
     /// Number of changed rows after the previous entry.
-    rows_seen: usize,
+    last_changed_rows: usize,
     bytes_since_snapshot: u64,
     snapshot_index: Option<u64>,
     /// See [`checkpoint::snapshot_delay`]; 0 once this replica has written a snapshot.
@@ -104,7 +104,8 @@ struct State {
     log_guards: Vec<Weak<LogRetentionGuard>>,
     /// The newest snapshot on disk. openraft needs it only during startup, after which it is cleared.
     stored_snapshot: Option<(SnapshotMeta, Arc<Image>)>,
-    running: bool,
+    /// Whether openraft has finished starting.
+    is_running: bool,
 }
 
 impl Replica {
@@ -223,10 +224,10 @@ impl Replica {
     pub(crate) fn read_with_history<R>(&self, query: impl FnOnce(&Machine, &History) -> R) -> R {
         let state = self.lock();
         // A reader cannot leave the state half-changed, so its panic must not poison the lock and stop the replica.
-        let seen = catch_unwind(AssertUnwindSafe(|| query(&state.machine, &state.history)));
+        let result = catch_unwind(AssertUnwindSafe(|| query(&state.machine, &state.history)));
         drop(state);
-        match seen {
-            Ok(seen) => seen,
+        match result {
+            Ok(result) => result,
             Err(panic) => resume_unwind(panic),
         }
     }
@@ -248,7 +249,7 @@ impl Replica {
     /// Records that openraft has started. From now on it requests snapshots only to send them to followers.
     pub(crate) fn mark_running(&self) {
         let mut state = self.lock();
-        state.running = true;
+        state.is_running = true;
         state.stored_snapshot = None;
     }
 
@@ -289,7 +290,7 @@ impl Replica {
 
 impl State {
     /// If no readable snapshot file covers the purged log, reports the checkpointed rows as the current snapshot and
-    /// makes a new file due at once. The checkpoint always covers the purged entries.
+    /// makes a new snapshot file due at once. The checkpoint always covers the purged entries.
     fn use_rows_if_snapshot_unreadable(&mut self, purged: Option<LogId>) {
         let covered =
             self.stored_snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id.as_ref()).map(|id| id.index);
@@ -311,7 +312,7 @@ impl State {
             dirty_since: None,
             bytes_since_checkpoint: 0,
             checkpoint_duration: Duration::ZERO,
-            rows_seen: 0,
+            last_changed_rows: 0,
             bytes_since_snapshot: 0,
             snapshot_index: None,
             snapshot_delay: 0,
@@ -321,7 +322,7 @@ impl State {
             drop_guards: 0,
             log_guards: Vec::new(),
             stored_snapshot: None,
-            running: false,
+            is_running: false,
         }
     }
 
@@ -373,6 +374,6 @@ fn orphaned_blocks(storage: &GroupStorage, machine: &Machine) -> Vec<u64> {
     let Some(applied) = machine.applied() else { return Vec::new() };
     let mut live = machine.live_blocks();
     live.sort_unstable();
-    let held = storage.held_blocks(u64::MAX).into_iter().map(|(index, _)| index);
-    held.filter(|index| *index <= applied.index && live.binary_search(index).is_err()).collect()
+    let stored_blocks = storage.held_blocks(u64::MAX).into_iter().map(|(index, _)| index);
+    stored_blocks.filter(|index| *index <= applied.index && live.binary_search(index).is_err()).collect()
 }

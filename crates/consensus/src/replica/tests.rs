@@ -107,9 +107,9 @@ impl Fixture {
         let has_payloads = !block.is_empty();
         let bytes = entry::encode(&Batch { timestamp: Millis::new(1), ops: vec![op], block });
         let payload = Payload::Normal(EntryData::new(bytes, has_payloads));
-        let (bytes, block) = codec::encode_payload(&payload);
+        let (bytes, has_block) = codec::encode_payload(&payload);
         let (done, written) = tokio::sync::oneshot::channel();
-        let record = Record { id, block, bytes };
+        let record = Record { id, has_block, bytes };
         let append =
             self.replica.storage().append(vec![record], Box::new(|result| done.send(result).unwrap()));
         append.unwrap();
@@ -201,7 +201,7 @@ async fn blocks_are_retained_during_a_snapshot_transfer() {
     let mut fixture = Fixture::new().await;
     let index = fixture.publish(b"x").await;
     let (_, image) = transfer(&fixture.replica).await;
-    assert_eq!(image.live, [index]);
+    assert_eq!(image.live_blocks, [index]);
     fixture.execute(Op::Purge { subscription: subscription() }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await, "the transfer needs the block");
@@ -315,21 +315,21 @@ async fn early_checkpoint_is_postponed_after_a_slow_one() {
     for due in [512, 1_024] {
         // Like the maintenance task, check only after a wake-up.
         while fixture.replica.wait_for_maintenance().now_or_never().is_none()
-            || !fixture.replica.checkpoint_due(&options)
+            || !fixture.replica.is_checkpoint_due(&options)
         {
             fixture.publish(b"x").await;
         }
-        let rows = fixture.replica.read(Machine::changed_rows);
+        let rows = fixture.replica.read(Machine::changed_row_count);
         assert!((due..due + 8).contains(&rows), "{rows}");
         fixture.store.set_latency(Duration::from_secs(60));
         fixture.replica.checkpoint().await.unwrap();
     }
-    while fixture.replica.read(Machine::changed_rows) < 512 {
+    while fixture.replica.read(Machine::changed_row_count) < 512 {
         fixture.publish(b"x").await;
     }
-    assert!(!fixture.replica.checkpoint_due(&options));
+    assert!(!fixture.replica.is_checkpoint_due(&options));
     tokio::time::advance(Duration::from_secs(30 * 60)).await;
-    assert!(fixture.replica.checkpoint_due(&options));
+    assert!(fixture.replica.is_checkpoint_due(&options));
 }
 
 #[tokio::test]
@@ -361,7 +361,7 @@ async fn checkpoint_replaces_an_unreadable_snapshot() {
     let (meta, _) = replica.current_snapshot().expect("openraft needs a snapshot to start on a purged log");
     assert!(meta.last_log_id.as_ref().map(log_id) >= Some(last));
     let at_once = ConsensusOptions { snapshot_bytes: u64::MAX / 4, ..ConsensusOptions::default() };
-    assert!(replica.snapshot_due(&at_once), "a new snapshot is due at once");
+    assert!(replica.is_snapshot_due(&at_once), "a new snapshot is due at once");
 }
 
 #[tokio::test]
@@ -490,12 +490,12 @@ async fn first_snapshots_are_staggered_by_node() {
     let mut fixture = Fixture::new().await;
     let options = ConsensusOptions { snapshot_entries: 30, ..ConsensusOptions::default() };
     assert_eq!([1, 2, 3, 4].map(|node| snapshot_delay(NodeId::new(node))), [1, 2, 0, 1]);
-    while !fixture.replica.snapshot_due(&options) {
+    while !fixture.replica.is_snapshot_due(&options) {
         fixture.publish(b"x").await;
     }
     assert_eq!(fixture.next, 40, "node 1 delays its first snapshot by a third of the interval");
     fixture.replica.begin_snapshot();
-    while !fixture.replica.snapshot_due(&options) {
+    while !fixture.replica.is_snapshot_due(&options) {
         fixture.publish(b"x").await;
     }
     assert_eq!(fixture.next, 70);

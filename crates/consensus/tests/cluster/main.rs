@@ -44,7 +44,7 @@ async fn every_proposal_gets_one_reply_and_all_replicas_agree() {
         assert_eq!(stored_count(&cluster.group(node)), 200);
         let status = cluster.group(node).status();
         assert_eq!(status.members.voters, (1..=3).map(|node| voter(node, 1)).collect());
-        assert_eq!(status.role == Role::Leader, status.leadership.me);
+        assert_eq!(status.role == Role::Leader, status.leadership.is_leader);
     }
 }
 
@@ -84,7 +84,7 @@ async fn lagging_follower_receives_a_snapshot_with_live_blocks() {
     let (early, _) = publisher.publish(&cluster, b"before").await;
     cluster.converge().await;
     let away = cluster.follower().await;
-    let last_seen = cluster.group(away).status().last.unwrap();
+    let last_seen = cluster.group(away).status().last_index.unwrap();
     cluster.nodes.get_mut(&away).unwrap().kill();
     let mut entries = Vec::new();
     for number in 0..300_u16 {
@@ -135,7 +135,7 @@ async fn wiped_node_rejoins_as_a_learner_and_is_promoted() {
         publisher.publish(&cluster, &[number]).await;
     }
     // The leader has been sending to the old incarnation, and the node refused every frame.
-    assert_eq!(cluster.group(wiped).status().last, None);
+    assert_eq!(cluster.group(wiped).status().last_index, None);
     assert_eq!(cluster.group(wiped).status().role, Role::Learner);
 
     until("the learner is added", || async {
@@ -183,7 +183,7 @@ async fn readded_replica_does_not_elect_a_leader_that_lacks_its_former_entries()
     tokio::time::sleep(Duration::from_secs(4)).await;
     for node in [behind, back] {
         assert!(
-            !cluster.group(node).leadership().borrow().me,
+            !cluster.group(node).leadership().borrow().is_leader,
             "node {node} is the leader without having the confirmed entry"
         );
     }
@@ -204,7 +204,7 @@ async fn follower_with_a_slow_snapshot_install_catches_up_under_load() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     let away = cluster.follower().await;
-    let last_seen = cluster.group(away).status().last.unwrap();
+    let last_seen = cluster.group(away).status().last_index.unwrap();
     cluster.nodes.get_mut(&away).unwrap().kill();
     let leader = cluster.leader().await;
     while cluster.group(leader).status().purged.is_none_or(|purged| purged.index <= last_seen + 1) {
@@ -233,7 +233,7 @@ async fn restart_emits_no_replayed_effects_and_reports_caught_up_once() {
     }
     cluster.converge().await;
     let node = cluster.follower().await;
-    let last = cluster.group(node).status().last.unwrap();
+    let last = cluster.group(node).status().last_index.unwrap();
     cluster.nodes.get_mut(&node).unwrap().kill();
     cluster.boot(node).await;
     cluster.converge().await;

@@ -119,7 +119,7 @@ async fn damaged_entry_purged_by_the_others_is_replaced_by_a_snapshot() {
     cluster.boot(away).await;
     let mut entries = publish(&cluster, &mut publisher, 20).await;
     cluster.converge().await;
-    let last = cluster.group(away).status().last.unwrap();
+    let last = cluster.group(away).status().last_index.unwrap();
     let node = cluster.nodes.get_mut(&away).unwrap();
     node.kill();
     node.damage(&content(10)).await;

@@ -1,4 +1,7 @@
 //! Extracts the payloads that a backup needs from a log entry: the complete fragments that contain retained messages.
+//!
+//! A *fragment* holds the encoded messages of one publish (see [`crate::block`]). A topic's [`Block`] records where
+//! some of the topic's messages are in the entry's payloads.
 
 use super::EncodedRow;
 use crate::block::{BlockError, fragment, span};
@@ -13,6 +16,7 @@ use std::ops::Range;
 #[derive(Clone, Debug)]
 pub struct SourceEntry {
     pub(super) index: u64,
+    /// Each block with its topic and the offset of its first message.
     pub(super) blocks: Vec<(TopicId, u64, Block)>,
 }
 
@@ -39,19 +43,19 @@ impl SourceEntry {
     /// [`BlockError`] if the payloads do not belong to this entry.
     pub fn extract(self, payloads: &Bytes) -> Result<Vec<ExtractedEntry>, BlockError> {
         let mut spans = Vec::with_capacity(self.blocks.len());
-        for (topic, first, block) in self.blocks {
+        for (topic, first_offset, block) in self.blocks {
             let slot = block.origin.as_ref().map_or(0, |origin| origin.slot);
-            spans.push((span(payloads, block.fragment, slot, block.count)?, topic, first, block));
+            spans.push((span(payloads, block.fragment, slot, block.count)?, topic, first_offset, block));
         }
-        spans.sort_by_key(|(span, topic, first, _)| (span.start, *topic, *first));
+        spans.sort_by_key(|(span, topic, first_offset, _)| (span.start, *topic, *first_offset));
         let mut parts: Vec<Part> = Vec::new();
-        for (span, topic, first, block) in spans {
+        for (span, topic, first_offset, block) in spans {
             // A span that starts after the end of all earlier spans shares nothing with them, and begins a new part.
             if parts.last().is_none_or(|part| span.start >= part.end()) {
                 parts.push(Part::default());
             }
             if let Some(part) = parts.last_mut() {
-                part.add(span, (topic, first, block));
+                part.add(span, (topic, first_offset, block));
             }
         }
         Ok(parts.into_iter().map(|part| part.extract(payloads)).collect())
@@ -60,10 +64,10 @@ impl SourceEntry {
     /// Like [`SourceEntry::extract`], for an entry whose payloads are lost. Each message is replaced by `placeholder`.
     #[must_use]
     pub fn extract_lost(self, placeholder: &[u8]) -> Vec<ExtractedEntry> {
-        let extract_block = |(topic, first, block): (TopicId, u64, Block)| {
+        let extract_block = |(topic, first_offset, block): (TopicId, u64, Block)| {
             let slot = block.origin.as_ref().map_or(0, |origin| origin.slot);
             let payloads = fragment(&vec![placeholder; slot as usize + block.count as usize]);
-            let blocks = vec![(topic, first, Block { fragment: 0, ..block })];
+            let blocks = vec![(topic, first_offset, Block { fragment: 0, ..block })];
             Part { range: Some(0..payloads.len()), blocks }.extract(&payloads)
         };
         self.blocks.into_iter().map(extract_block).collect()
@@ -92,9 +96,9 @@ impl Part {
     fn extract(self, payloads: &Bytes) -> ExtractedEntry {
         let range = self.range.unwrap_or_default();
         let begin = u32::try_from(range.start).unwrap_or(u32::MAX);
-        let row = |(topic, first, block): (TopicId, u64, Block)| {
+        let row = |(topic, first_offset, block): (TopicId, u64, Block)| {
             let fragment = block.fragment.saturating_sub(begin);
-            let key = RowKey::Block(topic, first);
+            let key = RowKey::Block(topic, first_offset);
             EncodedRow { key: key.encode(), value: encode_row(&with_location(block, 0, fragment, 0)) }
         };
         let payload = BytesMut::from(&payloads[range]).freeze();

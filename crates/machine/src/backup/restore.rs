@@ -1,8 +1,11 @@
 //! Restores a shard from a backup, in as many steps (and log entries) as necessary.
 //!
 //! The steps are numbered, so a retry changes nothing. Until the last step the shard has no derived indexes and no
-//! timers, and refuses most other operations. Its namespace stays closed in the system group throughout. Only the
-//! system group opens the namespace, for all of its shards at once.
+//! timers, and refuses most other operations. Its namespace stays closed to clients until the system group opens it,
+//! for all of its shards at once.
+//!
+//! A *topic block* ([`Block`]) records where consecutive messages of a topic are in the log. The *entry's block* is the
+//! payload section of the log entry that is being applied.
 
 use super::ContentHash;
 use super::entry::with_location;
@@ -132,20 +135,20 @@ impl Restore {
 
     /// The approximate memory of the step, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let rows = |rows: &[EncodedRow]| {
+        let bytes_of = |rows: &[EncodedRow]| {
             rows.iter().map(|row| size_of::<EncodedRow>() + row.key.len() + row.value.len()).sum::<usize>()
         };
         size_of::<Self>()
             + match &self.step {
-                RestoreStep::Rows(all) => rows(all),
+                RestoreStep::Rows(all) => bytes_of(all),
                 RestoreStep::Blocks(entries) => {
-                    entries.iter().map(|entry| size_of::<RestoreEntry>() + rows(&entry.rows)).sum()
+                    entries.iter().map(|entry| size_of::<RestoreEntry>() + bytes_of(&entry.rows)).sum()
                 }
                 RestoreStep::Begin(_) | RestoreStep::End => 0,
             }
     }
 
-    fn rows(&self) -> usize {
+    fn row_count(&self) -> usize {
         match &self.step {
             RestoreStep::Rows(rows) => rows.len(),
             RestoreStep::Blocks(entries) => entries.iter().map(|entry| entry.rows.len()).sum(),
@@ -159,9 +162,10 @@ impl Restore {
 pub(crate) struct RestoreProgress {
     pub(crate) token: RestoreToken,
     /// The number of the next step.
-    pub(crate) next: u64,
+    pub(crate) next_step: u64,
     /// The last session id before the restore. The restored producers receive the ids that follow it.
-    pub(crate) sessions_after: u64,
+    pub(crate) last_session_before: u64,
+    /// Number of producers that the backup's header declares.
     pub(crate) producers: u64,
     /// The hash of the rows that have been loaded so far.
     pub(crate) hash: ContentHash,
@@ -178,35 +182,35 @@ impl Machine {
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let progress = self.require_shard()?.restoring;
-        match (&restore.step, progress) {
-            (_, Some(known)) if known.token != restore.token => {
+        let stored_progress = self.require_shard()?.restoring;
+        match (&restore.step, stored_progress) {
+            (_, Some(progress)) if progress.token != restore.token => {
                 return Err(RestoreError::OtherBackup.into());
             }
-            (_, Some(known)) if known.is_failed => {
+            (_, Some(progress)) if progress.is_failed => {
                 return Err(RestoreError::Inconsistent.into());
             }
-            (_, Some(known)) if restore.number < known.next => return Ok(known.answer()),
-            (RestoreStep::Begin(head), None) if restore.number == 0 => {
-                self.begin_restore(restore.token, head, ctx)?
+            (_, Some(progress)) if restore.number < progress.next_step => return Ok(progress.answer()),
+            (RestoreStep::Begin(header), None) if restore.number == 0 => {
+                self.begin_restore(restore.token, header, ctx)?
             }
-            (_, Some(known)) if restore.number == known.next && !known.is_complete => {
-                if restore.rows() > ROWS_MAX {
+            (_, Some(progress)) if restore.number == progress.next_step && !progress.is_complete => {
+                if restore.row_count() > ROWS_MAX {
                     return Err(RestoreError::StepTooLarge { max: ROWS_MAX }.into());
                 }
-                let loaded = match &restore.step {
+                let load_result = match &restore.step {
                     RestoreStep::Begin(_) => return Err(RestoreError::AlreadyBegun.into()),
                     RestoreStep::Rows(rows) => rows.iter().try_for_each(|row| self.restore_row(row, ctx)),
                     RestoreStep::Blocks(entries) => self.restore_blocks(entries, fragment, ctx),
                     RestoreStep::End => self.end_restore(ctx),
                 };
-                loaded.inspect_err(|_| self.fail_restore(ctx))?;
+                load_result.inspect_err(|_| self.fail_restore(ctx))?;
             }
             _ => return Err(RestoreError::StepOutOfOrder(restore.number).into()),
         }
         let shard = self.require_shard()?;
         let restoring = shard.restoring.as_mut().ok_or(RestoreError::NotBegun)?;
-        restoring.next = restore.number.saturating_add(1);
+        restoring.next_step = restore.number.saturating_add(1);
         ctx.touch(RowKey::Restore);
         Ok(restoring.answer())
     }
@@ -222,37 +226,37 @@ impl Machine {
     fn begin_restore(
         &mut self,
         token: RestoreToken,
-        head: &ShardHeader,
+        header: &ShardHeader,
         ctx: &mut Context<'_>,
     ) -> Result<(), OpError> {
-        if head.producers > u64::from(ctx.limits.producers_max) {
+        if header.producers > u64::from(ctx.limits.producers_max) {
             return Err(RestoreError::TooManyProducers.into());
         }
-        let numbers = [head.now.get(), head.last_topic, head.last_subscription, head.last_binding];
+        let numbers = [header.now.get(), header.last_topic, header.last_subscription, header.last_binding];
         codec::check_counters(&numbers).map_err(|_| RestoreError::CounterTooLarge)?;
-        let sessions_after = self.sessions.last_id;
+        let last_session_before = self.sessions.last_id;
         let shard = self.require_shard()?;
         if !shard.topics.is_empty() || !shard.subscriptions.is_empty() {
             return Err(RestoreError::ShardNotEmpty.into());
         }
-        if shard.place != head.place {
+        if shard.place != header.place {
             return Err(RestoreError::OtherShard.into());
         }
-        (shard.last_topic_id, shard.last_subscription_id) = (head.last_topic, head.last_subscription);
-        shard.last_binding = head.last_binding;
+        (shard.last_topic_id, shard.last_subscription_id) = (header.last_topic, header.last_subscription);
+        shard.last_binding = header.last_binding;
         let hash = ContentHash::default();
-        let producers = head.producers;
+        let producers = header.producers;
         shard.restoring = Some(RestoreProgress {
             token,
-            next: 0,
-            sessions_after,
+            next_step: 0,
+            last_session_before,
             producers,
             hash,
             is_complete: false,
             is_failed: false,
         });
-        self.sessions.last_id = sessions_after.saturating_add(producers);
-        self.advance_time_to(head.now);
+        self.sessions.last_id = last_session_before.saturating_add(producers);
+        self.advance_time_to(header.now);
         ctx.touch(RowKey::Meta);
         Ok(())
     }
@@ -294,7 +298,7 @@ impl Machine {
         }
         self.load_row(key, value).map_err(|error| load_failed(key, &error))?;
         match self.row(key) {
-            Some(back) if back == value => Ok(()),
+            Some(encoded) if encoded == value => Ok(()),
             _ => Err(conflicting_row(key)),
         }
     }
@@ -319,7 +323,7 @@ impl Machine {
         let restoring = self.require_shard()?.restoring;
         let progress = restoring.filter(|restoring| (1..=restoring.producers).contains(&number.get()));
         let progress = progress.ok_or(RestoreError::UndeclaredProducer)?;
-        Ok(SessionId::new(progress.sessions_after.saturating_add(number.get())))
+        Ok(SessionId::new(progress.last_session_before.saturating_add(number.get())))
     }
 
     fn restore_blocks(
@@ -328,19 +332,23 @@ impl Machine {
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
     ) -> Result<(), OpError> {
-        let mut at = fragment.ok_or(RestoreError::FragmentMismatch)?;
+        let mut payload_start = fragment.ok_or(RestoreError::FragmentMismatch)?;
         for entry in entries {
             for row in &entry.rows {
                 let key = RowKey::decode(&row.key).ok_or_else(|| unreadable_row(row.key.clone()))?;
                 let RowKey::Block(topic, first) = key else {
                     return Err(unreadable_row(row.key.clone()));
                 };
-                let hashed =
-                    self.require_shard()?.restore_block((topic, first), &row.value, (at, entry), ctx)?;
-                self.add_to_hash(&row.key, &hashed)?;
+                let hashed_row = self.require_shard()?.restore_block(
+                    (topic, first),
+                    &row.value,
+                    (payload_start, entry),
+                    ctx,
+                )?;
+                self.add_to_hash(&row.key, &hashed_row)?;
             }
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
-            at = at.saturating_add(entry.fragment_bytes);
+            payload_start = payload_start.saturating_add(entry.fragment_bytes);
         }
         Ok(())
     }
@@ -357,7 +365,7 @@ impl Machine {
         shard.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
         let Some(restoring) = &mut shard.restoring else { return Ok(()) };
         restoring.is_complete = true;
-        let first = restoring.sessions_after.saturating_add(1);
+        let first = restoring.last_session_before.saturating_add(1);
         let end = first.saturating_add(restoring.producers);
         for id in (first..end).map(SessionId::new) {
             self.sessions.renew(id, ctx.now, ctx.dirty);
@@ -398,13 +406,13 @@ impl Shard {
         self.restoring.filter(|r| r.is_complete && r.token == *token).map(|restoring| restoring.hash)
     }
 
-    /// Loads a topic block whose payload starts at byte `at` of the current entry's block. Returns the form of its row
-    /// that is hashed.
+    /// Loads a topic block of `entry`, whose payload starts at byte `payload_start` of the log entry's block. Returns
+    /// the form of the block's row that is hashed.
     fn restore_block(
         &mut self,
         (topic, first): (TopicId, u64),
         value: &[u8],
-        (at, entry): (u32, &RestoreEntry),
+        (payload_start, entry): (u32, &RestoreEntry),
         ctx: &mut Context<'_>,
     ) -> Result<Vec<u8>, OpError> {
         let key = RowKey::Block(topic, first);
@@ -416,12 +424,12 @@ impl Shard {
         if !fits || entry.fragment_bytes == 0 {
             return Err(conflicting_row(key));
         }
-        let hashed = hashed_form(&block);
-        let fragment = at.saturating_add(block.fragment);
+        let hashed_row = hashed_form(&block);
+        let fragment = payload_start.saturating_add(block.fragment);
         self.load_block(key, (topic, first), with_location(block, ctx.id.index, fragment, ctx.block_bytes))
             .map_err(|error| load_failed(key, &error))?;
         ctx.touch(key);
-        Ok(hashed)
+        Ok(hashed_row)
     }
 }
 
@@ -443,6 +451,6 @@ fn load_failed(key: RowKey, error: &LoadError) -> OpError {
 
 impl RestoreProgress {
     fn answer(&self) -> Answer {
-        Answer::Restored { next: self.next, hash: self.hash }
+        Answer::Restored { next: self.next_step, hash: self.hash }
     }
 }

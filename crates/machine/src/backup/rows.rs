@@ -1,4 +1,6 @@
-//! Creates the rows of a backup from a frozen image of a shard.
+//! Creates the rows of a backup from a point-in-time copy of a shard's state.
+//!
+//! A [`Block`] records where consecutive messages of a topic are in the log. Its row is backed up with the payloads.
 
 use super::entry::with_location;
 use super::{ContentHash, EncodedRow, ShardHeader, SourceEntry};
@@ -15,9 +17,9 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug)]
 pub struct ShardBackup {
     /// The last log entry that the backup includes.
-    pub at: LogId,
+    pub log_id: LogId,
     /// The data for the first step of a restore.
-    pub head: ShardHeader,
+    pub header: ShardHeader,
     /// The rows of topics, subscriptions, producers and their dependent rows, in key order.
     pub rows: Vec<EncodedRow>,
     /// The log entries whose payloads are needed, in log order.
@@ -34,16 +36,16 @@ impl Machine {
     /// log entry.
     ///
     /// Leased messages are requeued and keep their attempt counts. Time and memory grow with the number of rows, so
-    /// call this on a state machine that was loaded from a frozen image, not on a live replica.
+    /// call this on a state machine that was loaded from a copy of the rows, not on a live replica.
     #[must_use]
     pub fn into_backup(mut self) -> Option<ShardBackup> {
-        let at = self.applied()?;
+        let log_id = self.applied()?;
         let now = self.now();
         let producers = self.numbered_producers();
         let (limits, mut dirty) = (self.limits().clone(), DirtyRows::default());
         let shard = self.shard_mut().filter(|shard| !shard.is_restoring())?;
-        shard.detach_all_consumers(&mut Context::new(at, now, &limits, &mut dirty));
-        let head = ShardHeader {
+        shard.detach_all_consumers(&mut Context::new(log_id, now, &limits, &mut dirty));
+        let header = ShardHeader {
             place: shard.place,
             now,
             last_topic: shard.last_topic_id,
@@ -52,8 +54,8 @@ impl Machine {
             producers: producers.len() as u64,
         };
         let mut backup = ShardBackup {
-            at,
-            head,
+            log_id,
+            header,
             rows: vec![],
             entries: vec![],
             trailing_rows: vec![],

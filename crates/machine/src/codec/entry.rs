@@ -1,7 +1,8 @@
 //! The encoding of a Raft log entry: `[version u8][timestamp u64][ops_len u32][ops_checksum u32][ops][block]`. Numbers
 //! are little-endian.
 //!
-//! The block comes last and is never copied: a decoded batch shares the entry's memory.
+//! The block holds the message payloads. It comes last and is not copied on decoding: a decoded batch shares the
+//! entry's memory.
 //!
 //! The log has a checksum of the entire entry, so decoding does not verify `ops_checksum`. Recovery uses it to find out
 //! whether the damage to an entry is confined to the block.
@@ -14,8 +15,8 @@ use quorate_types::{Millis, Rope};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const VERSION: u8 = 2;
-const CHECKSUM_AT: usize = 13;
-const HEADER_BYTES: usize = CHECKSUM_AT + 4;
+const CHECKSUM_START: usize = 13;
+const HEADER_BYTES: usize = CHECKSUM_START + 4;
 /// The maximum size of the encoded operations of one entry. Well above what a batch of 4 MiB needs.
 const OPS_BYTES_MAX: usize = 64 << 20;
 
@@ -31,8 +32,8 @@ pub fn encode(batch: &Batch) -> Bytes {
 pub fn encode_parts(timestamp: Millis, ops: &[Envelope], fragments: &[Rope]) -> Bytes {
     let mut encoded = Vec::with_capacity(64 * ops.len() + 16);
     super::append(&mut encoded, &ops);
-    let block: usize = fragments.iter().map(Rope::len).sum();
-    let mut out = BytesMut::with_capacity(HEADER_BYTES + encoded.len() + block);
+    let block_bytes: usize = fragments.iter().map(Rope::len).sum();
+    let mut out = BytesMut::with_capacity(HEADER_BYTES + encoded.len() + block_bytes);
     out.put_u8(VERSION);
     out.put_u64_le(timestamp.get());
     out.put_u32_le(u32::try_from(encoded.len()).unwrap_or(u32::MAX));
@@ -71,11 +72,13 @@ pub fn block_of(bytes: &Bytes) -> Option<Bytes> {
 #[must_use]
 pub fn with_lost_block(damaged: &[u8]) -> Option<Bytes> {
     let (timestamp, ops_end) = header(damaged).ok()?;
-    (damaged[CHECKSUM_AT..HEADER_BYTES] == checksum(timestamp, &damaged[HEADER_BYTES..ops_end])).then(|| {
-        let mut entry = damaged[..ops_end].to_vec();
-        entry.resize(damaged.len(), 0);
-        entry.into()
-    })
+    (damaged[CHECKSUM_START..HEADER_BYTES] == checksum(timestamp, &damaged[HEADER_BYTES..ops_end])).then(
+        || {
+            let mut entry = damaged[..ops_end].to_vec();
+            entry.resize(damaged.len(), 0);
+            entry.into()
+        },
+    )
 }
 
 /// An entry without operations whose block is lost. It replaces an entry that has been applied, and must never be applied itself.
@@ -93,19 +96,20 @@ fn checksum(timestamp: Millis, ops: &[u8]) -> [u8; 4] {
     [a, b, c, d]
 }
 
+/// Parses the header. Returns the timestamp, and the byte position at which the operations end and the block begins.
 fn header(bytes: &[u8]) -> Result<(Millis, usize), DecodeError> {
-    let short = || DecodeError::Malformed("an entry is shorter than its header says".to_owned());
-    let head: &[u8; CHECKSUM_AT] = bytes.first_chunk().ok_or_else(short)?;
+    let truncated = || DecodeError::Malformed("an entry is shorter than its header says".to_owned());
+    let head: &[u8; CHECKSUM_START] = bytes.first_chunk().ok_or_else(truncated)?;
     let [version, rest @ ..] = head;
     if *version != VERSION {
         return Err(DecodeError::Version { found: *version, known: VERSION });
     }
     let (timestamp, len) = rest.split_at(8);
-    let timestamp = u64::from_le_bytes(timestamp.try_into().map_err(|_| short())?);
-    let len = u32::from_le_bytes(len.try_into().map_err(|_| short())?) as usize;
+    let timestamp = u64::from_le_bytes(timestamp.try_into().map_err(|_| truncated())?);
+    let len = u32::from_le_bytes(len.try_into().map_err(|_| truncated())?) as usize;
     let end = HEADER_BYTES + len;
     if len > OPS_BYTES_MAX || end > bytes.len() {
-        return Err(short());
+        return Err(truncated());
     }
     Ok((Millis::new(timestamp), end))
 }

@@ -46,9 +46,9 @@ fn config() -> impl bincode::config::Config {
 /// Encoding could only fail for a value over [`VALUE_BYTES_MAX`], and no row or reply is that large. On failure nothing
 /// is appended, so decoding fails later.
 pub(crate) fn append<T: Serialize>(out: &mut Vec<u8>, value: &T) {
-    let before = out.len();
+    let original_len = out.len();
     if bincode::serde::encode_into_std_write(value, out, bincode::config::standard()).is_err() {
-        out.truncate(before);
+        out.truncate(original_len);
     }
 }
 
@@ -61,14 +61,15 @@ pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
 
 fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let malformed = |e: &dyn std::fmt::Display| DecodeError::Malformed(e.to_string());
-    let (value, used) = bincode::serde::decode_from_slice(bytes, config()).map_err(|e| malformed(&e))?;
-    if used == bytes.len() { Ok(value) } else { Err(malformed(&"unexpected bytes after the value")) }
+    let (value, bytes_read) =
+        bincode::serde::decode_from_slice(bytes, config()).map_err(|e| malformed(&e))?;
+    if bytes_read == bytes.len() { Ok(value) } else { Err(malformed(&"unexpected bytes after the value")) }
 }
 
 /// Decodes one value that [`append`] wrote, and advances `bytes` past it.
 pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
-    let (value, used) = bincode::serde::decode_from_slice(bytes, config()).ok()?;
-    *bytes = bytes.get(used..)?;
+    let (value, bytes_read) = bincode::serde::decode_from_slice(bytes, config()).ok()?;
+    *bytes = bytes.get(bytes_read..)?;
     Some(value)
 }
 

@@ -1,4 +1,7 @@
 //! Attaches a consumer to a subscription.
+//!
+//! A consumer that reconnects presents the same [`ConsumerIdentity`] and *takes over* from its former self: the former
+//! consumer is detached, and the new one inherits its position in the attach order.
 
 use super::check_credit;
 use crate::config::SubscriptionKind;
@@ -39,14 +42,15 @@ impl Shard {
         if state.consumers.len() - replaced >= ctx.limits.consumers_max as usize {
             return Err(Limit::Consumers { subscription: name.clone(), max: ctx.limits.consumers_max }.into());
         }
-        let place = former.and_then(|former| self.consumers.get(&former)).map(|former| former.attach_order);
+        let former_order =
+            former.and_then(|former| self.consumers.get(&former)).map(|former| former.attach_order);
         if let Some(former) = former {
             self.take_over(former, id, ctx);
         }
         let Some(state) = self.subscriptions.get_mut(&subscription) else { return Ok(Answer::Done) };
         state.attach_count += 1;
-        let place = place.unwrap_or(state.attach_count);
-        let consumer = Consumer::new(id, node, subscription, credit, (priority, place), identity);
+        let attach_order = former_order.unwrap_or(state.attach_count);
+        let consumer = Consumer::new(id, node, subscription, credit, (priority, attach_order), identity);
         state.add_consumer(&consumer);
         if let Some(identity) = identity {
             state.identities.insert(identity.token, id);
@@ -65,9 +69,10 @@ impl Shard {
     ) -> Result<Option<ConsumerId>, OpError> {
         let Some(ConsumerIdentity { token, epoch }) = identity else { return Ok(None) };
         let former = self.subscriptions.get(&subscription).and_then(|s| s.identities.get(&token)).copied();
-        let known = former.and_then(|id| self.consumers.get(&id)?.identity).map_or(0, |known| known.epoch);
-        if epoch < known {
-            return Err(Invalid::StaleEpoch { epoch, current: known }.into());
+        let current_epoch =
+            former.and_then(|id| self.consumers.get(&id)?.identity).map_or(0, |known| known.epoch);
+        if epoch < current_epoch {
+            return Err(Invalid::StaleEpoch { epoch, current: current_epoch }.into());
         }
         Ok(former)
     }

@@ -1,6 +1,7 @@
-//! Advances the backfill of a subscription with the matches that the leader has found by scanning a topic's blocks.
+//! Advances the backfill of a subscription with the matches that the leader has found by reading a topic's stored
+//! messages.
 //!
-//! A backfill routes messages that the topic stored before the subscription was bound or moved. Its cursor is the next
+//! A backfill routes messages that the topic stored before a bind or a seek of the subscription. Its cursor is the next
 //! offset to route.
 
 use crate::op::Match;
@@ -10,7 +11,8 @@ use crate::shard::{Context, Shard};
 use quorate_types::{SubscriptionId, TopicId};
 
 impl Shard {
-    /// Matches beyond the entry's work budget are left for a later operation. The cursor records how far this one got.
+    /// Routes the matches of a scan of offsets `from..to`, which used this `version` of the subscription's selectors.
+    /// Matches beyond the entry's work budget are left for a later operation, which continues at the cursor.
     pub(crate) fn backfill_matches(
         &mut self,
         (topic, subscription): (TopicId, SubscriptionId),
@@ -31,16 +33,16 @@ impl Shard {
         if to <= from || to > scan.to || !are_ordered_within(matches, (from, to)) {
             return Err(Invalid::BackfillMatches { from, to, end: scan.to }.into());
         }
-        let mut reached = to;
+        let mut cursor = to;
         for Match { offset, count, options } in matches {
             let end = offset + count;
-            let routed = self.route_retained((topic, subscription), (*offset, end), Some(options), ctx);
-            if routed < end {
-                reached = routed;
+            let routed_end = self.route_retained((topic, subscription), (*offset, end), Some(options), ctx);
+            if routed_end < end {
+                cursor = routed_end;
                 break;
             }
         }
-        self.move_backfill_cursor((topic, subscription), reached, ctx);
+        self.move_backfill_cursor((topic, subscription), cursor, ctx);
         self.resume_backfill((topic, subscription), ctx);
         Ok(Answer::Done)
     }
@@ -48,10 +50,10 @@ impl Shard {
 
 /// Whether the matches are non-empty, ascending, non-overlapping, and within `from..to`.
 fn are_ordered_within(matches: &[Match], (from, to): (u64, u64)) -> bool {
-    let mut at = from;
+    let mut previous_end = from;
     for Match { offset, count, .. } in matches {
         match offset.checked_add(*count) {
-            Some(end) if *offset >= at && *count > 0 && end <= to => at = end,
+            Some(end) if *offset >= previous_end && *count > 0 && end <= to => previous_end = end,
             _ => return false,
         }
     }

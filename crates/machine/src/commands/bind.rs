@@ -1,4 +1,7 @@
 //! Binds a subscription to a topic, so that matching messages are routed to it from a given start on.
+//!
+//! Each [`Selector`] (a subject filter with optional header conditions) becomes one binding. If the start is in the
+//! past, a *backfill* routes the messages that the topic has already stored.
 
 use crate::config::TopicConfig;
 use crate::op::Start;
@@ -19,8 +22,8 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) -> Reply {
         let id = self.subscription_id(subscription)?;
-        let dead_letters = self.subscriptions.get(&id).and_then(|s| s.config.dead_letter_topic.as_ref());
-        if dead_letters == Some(topic) {
+        let dead_letter_topic = self.subscriptions.get(&id).and_then(|s| s.config.dead_letter_topic.as_ref());
+        if dead_letter_topic == Some(topic) {
             return Err(
                 Invalid::OwnDeadLetters { subscription: subscription.clone(), topic: topic.clone() }.into()
             );
@@ -34,26 +37,26 @@ impl Shard {
         if state.config.backlog.rejects_publishes() && selectors.iter().any(|s| s.headers.is_some()) {
             return Err(Invalid::HeadersWithRejectPublish(subscription.clone()).into());
         }
-        let bound = topic.bindings.get(&id);
-        let is_new = |selector: &&Selector| bound.is_none_or(|bound| !bound.contains_key(*selector));
-        let new: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();
-        if new.is_empty() {
+        let existing = topic.bindings.get(&id);
+        let is_new = |selector: &&Selector| existing.is_none_or(|existing| !existing.contains_key(*selector));
+        let new_selectors: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();
+        if new_selectors.is_empty() {
             return Ok(Answer::Done);
         }
-        let count = u32::try_from(new.len()).unwrap_or(u32::MAX);
+        let count = u32::try_from(new_selectors.len()).unwrap_or(u32::MAX);
         if count > ctx.limits.bindings_max.saturating_sub(state.binding_count) {
             return Err(
                 Limit::Bindings { subscription: subscription.clone(), max: ctx.limits.bindings_max }.into()
             );
         }
-        if start != Start::Latest && bound.is_some() {
+        if start != Start::Latest && existing.is_some() {
             return Err(OpError::AlreadyBound {
                 subscription: subscription.clone(),
                 topic: topic.name.clone(),
             });
         }
         let from = start_offset(topic, start)?;
-        for selector in new {
+        for selector in new_selectors {
             self.last_binding += 1;
             let binding = Binding { number: self.last_binding, from };
             topic.bind(id, selector.clone(), binding);

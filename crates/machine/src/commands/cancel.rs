@@ -1,4 +1,7 @@
 //! Cancels a scheduled message: one that is waiting for its first delivery time.
+//!
+//! A subscription stores scheduled messages as *delayed runs*: consecutive messages with the same delivery time. A
+//! *backfill* routes already stored messages to a subscription after a bind or a seek.
 
 use crate::message::finished::Outcome;
 use crate::op::applied::{Answer, Reply};
@@ -16,10 +19,11 @@ impl Shard {
         // If the topic does not retain the message, no subscription has it either.
         let first = block.map_or(offset, |(first, _)| first);
         let scheduled = |s: &Subscription| (s.id, s.scheduled_at(topic, first, offset));
-        let mut found: Vec<(SubscriptionId, Vec<u64>)> = self.subscriptions.values().map(scheduled).collect();
-        found.retain(|(_, positions)| !positions.is_empty());
-        let subscriptions = u32::try_from(found.len()).unwrap_or(u32::MAX);
-        for (id, positions) in found {
+        let mut matches: Vec<(SubscriptionId, Vec<u64>)> =
+            self.subscriptions.values().map(scheduled).collect();
+        matches.retain(|(_, positions)| !positions.is_empty());
+        let subscriptions = u32::try_from(matches.len()).unwrap_or(u32::MAX);
+        for (id, positions) in matches {
             positions.into_iter().for_each(|position| self.cancel_in_run((id, position), offset, ctx));
         }
         if subscriptions == 0 {
@@ -38,17 +42,17 @@ impl Shard {
     /// `NOT_READY` if a backfill has not passed the message yet, and so would route it after the cancel.
     pub fn check_backfills_passed(&self, name: &TopicName, offset: u64) -> Result<(), OpError> {
         let topic = self.topic_names.get(name.as_str()).and_then(|id| self.topics.get(&id));
-        let is_ahead = |topic: &&Topic| {
+        let is_backfill_pending = |topic: &&Topic| {
             offset < topic.next_offset
                 && topic.lowest_backfill_cursor().is_some_and(|cursor| cursor <= offset)
         };
-        if topic.filter(is_ahead).is_none() {
+        if topic.filter(is_backfill_pending).is_none() {
             return Ok(());
         }
         Err(OpError::BackfillPending { topic: name.clone(), offset })
     }
 
-    /// Removes the message at `offset` from the delayed run at `position`.
+    /// Removes the message at `offset` from the delayed run at `position`, and keeps the messages before and after it.
     fn cancel_in_run(&mut self, (id, position): (SubscriptionId, u64), offset: u64, ctx: &mut Context<'_>) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(DelayedRun { run, due }) = subscription.remove_delayed(position, ctx) else { return };

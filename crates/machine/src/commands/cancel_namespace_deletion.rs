@@ -1,4 +1,6 @@
 //! Cancels the deletion of a namespace that one of its shards refused, by raising the namespace's revision.
+//!
+//! The *revision* is a counter that orders concurrent creations and deletions of a namespace.
 
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::OpError;
@@ -16,13 +18,13 @@ impl System {
         id: NamespaceId,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let known = self
+        let namespace = self
             .namespaces
             .get_mut(&id)
-            .filter(|known| known.name == *name)
+            .filter(|namespace| namespace.name == *name)
             .ok_or_else(|| OpError::NamespaceDeleted(name.clone()))?;
-        known.revision += 1;
+        namespace.revision += 1;
         ctx.touch(RowKey::Namespace(id));
-        Ok(Answer::NamespaceCreated { id, groups: known.groups.clone(), revision: known.revision })
+        Ok(Answer::NamespaceCreated { id, groups: namespace.groups.clone(), revision: namespace.revision })
     }
 }

@@ -1,4 +1,6 @@
-//! Closes an empty shard before its namespace is deleted.
+//! Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or subscriptions.
+//!
+//! The *revision* is a counter that orders concurrent creations and deletions of the namespace.
 
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::OpError;
@@ -15,7 +17,8 @@ impl Shard {
         if topics > 0 || subscriptions > 0 {
             return Err(OpError::NamespaceNotEmpty { topics, subscriptions });
         }
-        // Deleted topics and subscriptions are still being removed. That ends by itself, so the refusal is retryable.
+        // Deleted topics and subscriptions are still being removed. Later ticks finish that, so the refusal is
+        // retryable.
         if !self.topics.is_empty() || !self.subscriptions.is_empty() {
             return Err(OpError::NamespaceCleanupPending);
         }

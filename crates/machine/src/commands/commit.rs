@@ -1,6 +1,9 @@
 //! The commit operation, which settles leases and publishes messages atomically.
 //!
 //! All checks that can refuse the commit run first, before any of it is applied. Nothing can fail after them.
+//!
+//! A *fragment* holds the payloads of one publish in the log entry's block (see [`crate::block`]). *Steps* are the unit
+//! in which [`Context`] limits the work of an operation.
 
 use super::publish::{self, ValidatedPublish};
 use super::settle;
@@ -44,7 +47,7 @@ impl Shard {
     /// `fragment` is the byte position of the first publish's fragment in the entry's block; the other fragments follow
     /// it. It is `None` if the fragment lengths of the batch do not add up to its block.
     pub(crate) fn commit(&mut self, commit: &Commit, fragment: Option<u32>, ctx: &mut Context<'_>) -> Reply {
-        let mut at = fragment.ok_or(Invalid::FragmentMismatch)?;
+        let mut fragment_start = fragment.ok_or(Invalid::FragmentMismatch)?;
         if commit.settles.is_empty() && commit.publishes.count() == 0 {
             return Err(Invalid::EmptyCommit.into());
         }
@@ -76,14 +79,14 @@ impl Shard {
                 },
             };
             // This also finds a message id that occurs twice in this commit.
-            let first = self.original_result(publish.topic, checked, ctx).ok().flatten();
-            appended.push(first.unwrap_or_else(|| {
+            let original = self.original_result(publish.topic, checked, ctx).ok().flatten();
+            appended.push(original.unwrap_or_else(|| {
                 let routing =
                     routing.unwrap_or_else(|| Routing::without_bindings(topic, checked.count.into()));
-                self.store_checked((topic, &routing), &publish, checked, at, ctx)
+                self.store_checked((topic, &routing), &publish, checked, fragment_start, ctx)
             }));
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
-            at = at.saturating_add(publish.fragment_bytes);
+            fragment_start = fragment_start.saturating_add(publish.fragment_bytes);
         }
         simulation::reached("settled and published in one commit");
         Ok(Answer::Committed { appended, log_id: ctx.id })
@@ -112,18 +115,19 @@ impl Shard {
                 settlement,
             }));
         }
-        let leases = |id: ConsumerId| self.consumers.get(&id).map_or(0, |c| c.lease_starts.len() as u64);
-        settle::validate(pending_settlements.iter().map(|e| (e.settlement, leases(e.consumer))), ctx)?;
+        let lease_count = |id: ConsumerId| self.consumers.get(&id).map_or(0, |c| c.lease_starts.len() as u64);
+        settle::validate(pending_settlements.iter().map(|e| (e.settlement, lease_count(e.consumer))), ctx)?;
         for pending in &pending_settlements {
-            let held = self.check_leased(pending.consumer, pending.subscription, pending.settlement);
-            held.map_err(|position| stale_lease(pending, position))?;
+            let lease_check = self.check_leased(pending.consumer, pending.subscription, pending.settlement);
+            lease_check.map_err(|position| stale_lease(pending, position))?;
         }
         // Each range is leased now, but a message that is settled twice would be stale the second time.
         let mut ranges: Vec<&PendingSettlement<'_>> = pending_settlements.iter().collect();
         ranges.sort_unstable_by_key(|e| (e.subscription, e.settlement.first));
         for pair in ranges.windows(2) {
-            let [one, next] = pair else { continue };
-            if one.subscription == next.subscription && next.settlement.first <= one.settlement.last {
+            let [previous, next] = pair else { continue };
+            if previous.subscription == next.subscription && next.settlement.first <= previous.settlement.last
+            {
                 return Err(stale_lease(next, next.settlement.first));
             }
         }
@@ -133,7 +137,7 @@ impl Shard {
 
     /// Refuses a commit that requeues a message and then finishes a later message with the same key.
     fn check_key_order(&self, pending_settlements: &[PendingSettlement<'_>]) -> Result<(), OpError> {
-        let mut first_returned: BTreeMap<(SubscriptionId, KeyHash), u64> = BTreeMap::new();
+        let mut first_requeued: BTreeMap<(SubscriptionId, KeyHash), u64> = BTreeMap::new();
         for pending in pending_settlements {
             let subscription = self.subscriptions.get(&pending.subscription);
             let Some(subscription) = subscription.filter(|s| s.config.kind.has_sticky_keys()) else {
@@ -144,14 +148,14 @@ impl Shard {
                 let lease = subscription.leases.get(&begin).filter(|lease| begin + lease.count > first);
                 let Some(lease) = lease.filter(|lease| lease.label.key.is_some()) else { continue };
                 let (key, position) = ((subscription.id, lease.label.key), begin.max(first));
-                if first_returned.get(&key).is_some_and(|returned| *returned < position) {
+                if first_requeued.get(&key).is_some_and(|requeued| *requeued < position) {
                     if !verdict.requeues_message() {
                         return Err(out_of_key_order(pending, position));
                     }
                 } else if verdict == Verdict::Release
                     || (verdict.requeues_message() && !subscription.config.is_last_attempt(attempt))
                 {
-                    first_returned.insert(key, position);
+                    first_requeued.insert(key, position);
                 }
             }
         }
@@ -180,9 +184,10 @@ impl Shard {
                 ctx,
             );
         }
-        let new = publishes.iter().zip(admitted).filter(|(_, admitted)| !admitted.is_duplicate);
-        let new: Vec<(PublishView<'_>, &AdmittedPublish)> = new.collect();
-        let routed = new.iter().filter_map(|(publish, admitted)| Some((publish, admitted.routing.as_ref()?)));
+        let to_store = publishes.iter().zip(admitted).filter(|(_, admitted)| !admitted.is_duplicate);
+        let to_store: Vec<(PublishView<'_>, &AdmittedPublish)> = to_store.collect();
+        let routed =
+            to_store.iter().filter_map(|(publish, admitted)| Some((publish, admitted.routing.as_ref()?)));
         // Count the steps only on refusal. A commit that is applied counts the steps of its dead letters when it stores
         // them.
         self.check_backlogs(routed, &projection)
@@ -211,7 +216,7 @@ impl Shard {
         if publishes.size() > u64::from(max) {
             return Err(Limit::CommitMessages { max }.into());
         }
-        let (mut new, mut new_keys) = (BTreeSet::new(), ClaimedKeys::new());
+        let (mut new_topics, mut new_keys) = (BTreeSet::new(), ClaimedKeys::new());
         // The message ids in this commit, for each topic that deduplicates.
         let mut new_ids: BTreeMap<&str, BTreeSet<KeyHash>> = BTreeMap::new();
         let mut admitted = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
@@ -222,11 +227,11 @@ impl Shard {
             if let Some((id, ..)) =
                 self.deduplication_window(publish.topic, checked.message_id).filter(|_| !is_duplicate)
             {
-                let others = new_ids.entry(publish.topic).or_default();
-                is_duplicate = others.contains(&id);
+                let earlier_ids = new_ids.entry(publish.topic).or_default();
+                is_duplicate = earlier_ids.contains(&id);
                 if !is_duplicate {
-                    self.check_message_id_limit(publish.topic, checked, others.len(), ctx)?;
-                    others.insert(id);
+                    self.check_message_id_limit(publish.topic, checked, earlier_ids.len(), ctx)?;
+                    earlier_ids.insert(id);
                 }
             }
             let target = match self.topic_id(publish.topic) {
@@ -234,9 +239,9 @@ impl Shard {
                 Err(refusal) if !publish.create_topic => return Err(refusal),
                 Err(_) => {
                     let name = TopicName::parse(publish.topic).map_err(|_| Invalid::TopicName)?;
-                    if !new.contains(publish.topic) {
-                        self.check_can_add_topic(&name, new.len(), limits)?;
-                        new.insert(publish.topic);
+                    if !new_topics.contains(publish.topic) {
+                        self.check_can_add_topic(&name, new_topics.len(), limits)?;
+                        new_topics.insert(publish.topic);
                     }
                     TargetTopic::New(name)
                 }

@@ -1,5 +1,8 @@
-//! Compaction: replaces sparse blocks with copies of the messages that are still needed. The leader has read the
-//! messages and put them into the entry's block.
+//! Compaction: replaces sparse blocks with copies of the messages that are still needed.
+//!
+//! A topic's *block* refers to consecutive messages in one log entry, and keeps that entry's payloads on disk. It is
+//! *sparse* if few of its messages are still needed. The leader has read those messages and put the copies into the
+//! payload section (also called the block) of the current entry.
 
 use crate::op::applied::{Answer, Reply};
 use crate::op::{CompactedBlock, RetainedRun};
@@ -19,7 +22,7 @@ impl Shard {
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let mut at = fragment.ok_or(Invalid::FragmentMismatch)?;
+        let mut fragment_start = fragment.ok_or(Invalid::FragmentMismatch)?;
         for CompactedBlock { topic, first, index, runs, unsettled } in blocks {
             // The leader finds the remaining blocks again in its next search.
             if ctx.budget() == 0 {
@@ -33,16 +36,19 @@ impl Shard {
                 && let Some(unsettled) = self.unsettled_in(id, unsettled)
                 && let Some(state) = self.topics.get_mut(topic)
             {
-                let placed = state.replace_with_copies((*first, *index), (runs, &unsettled), at, ctx);
-                if placed > 0 {
+                let new_blocks =
+                    state.replace_with_copies((*first, *index), (runs, &unsettled), fragment_start, ctx);
+                if new_blocks > 0 {
                     simulation::reached("block compacted");
-                    *self.blocks_per_entry.entry(ctx.id.index).or_default() += placed;
+                    *self.blocks_per_entry.entry(ctx.id.index).or_default() += new_blocks;
                     self.set_backlog_bytes(backlogs, ctx);
                 }
-                ctx.spend_many(placed);
+                ctx.spend_many(new_blocks);
             }
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
-            at = runs.iter().fold(at, |at, run| at.saturating_add(run.fragment_bytes));
+            fragment_start = runs.iter().fold(fragment_start, |fragment_start, run| {
+                fragment_start.saturating_add(run.fragment_bytes)
+            });
         }
         Ok(Answer::Done)
     }

@@ -1,4 +1,7 @@
 //! Changes some settings of a subscription while it is in use.
+//!
+//! The *backlog* is the subscription's unsettled messages. It is measured one [`Block`] (consecutive messages of a
+//! topic in one log entry) at a time. *Steps* are the unit in which [`Context`] limits that work.
 
 use super::create_subscription;
 use crate::config::SubscriptionConfig;

@@ -40,8 +40,9 @@ impl Shard {
 }
 
 impl Topic {
-    /// Messages that the current settings retain and `new` does not. Unsettled messages count too: they are deleted once settled.
-    fn deleted_by(&self, new: &TopicConfig, now: Millis) -> Deletion {
+    /// Messages that the current settings retain and `new_config` does not. Unsettled messages count too: they are
+    /// deleted once settled.
+    fn deleted_by(&self, new_config: &TopicConfig, now: Millis) -> Deletion {
         let retained = |config: &TopicConfig, block: &Block| match self.retains(config, block, now) {
             true => (block.count, u64::from(block.bytes)),
             false if config.compacted => (block.newest_count, block.newest_bytes()),
@@ -50,7 +51,7 @@ impl Topic {
         let mut deletion = Deletion::default();
         for block in self.blocks.values() {
             let ((messages, bytes), (messages_left, bytes_left)) =
-                (retained(&self.config, block), retained(new, block));
+                (retained(&self.config, block), retained(new_config, block));
             deletion.add(messages.saturating_sub(messages_left).into(), bytes.saturating_sub(bytes_left));
         }
         deletion

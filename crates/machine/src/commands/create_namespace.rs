@@ -1,4 +1,7 @@
 //! Creates a namespace and places its shards on nodes.
+//!
+//! The *revision* is a counter that orders concurrent creations and deletions of a namespace. Creating an existing
+//! namespace raises it, which makes a deletion in progress fail.
 
 use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};

@@ -33,7 +33,7 @@ impl Shard {
                 let name = TopicName::parse(name).map_err(|_| Invalid::TopicName)?;
                 self.add_topic(&name, config, ctx)
             }
-            (found, _) => found,
+            (result, _) => result,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Deletes a mark of a subscription.
+//! Deletes a mark: a named set of offsets to which a subscription can seek.
 
 use super::mark_not_found;
 use crate::op::applied::{Answer, Reply};

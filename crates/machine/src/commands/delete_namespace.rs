@@ -1,4 +1,6 @@
-//! Deletes a namespace whose shards are all closed.
+//! Deletes a namespace whose shards are all closed: they are empty and accept no new topics or subscriptions.
+//!
+//! The *revision* is a counter that orders concurrent creations and deletions of the namespace.
 
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::OpError;
@@ -24,9 +26,9 @@ impl System {
             return Err(OpError::DefaultNamespace);
         }
         self.check_not_restoring(name)?;
-        let now = self.namespaces.get(&id).map_or(revision, |view| view.revision);
-        if now != revision {
-            return Err(OpError::CreatedDuringDeletion { created: now, deleted: revision });
+        let current_revision = self.namespaces.get(&id).map_or(revision, |view| view.revision);
+        if current_revision != revision {
+            return Err(OpError::CreatedDuringDeletion { created: current_revision, deleted: revision });
         }
         self.remove_namespace(id, ctx);
         Ok(Answer::Done)
@@ -34,7 +36,7 @@ impl System {
 
     /// Removes a namespace and all of its groups, without checks.
     pub(crate) fn remove_namespace(&mut self, id: NamespaceId, ctx: &mut Context<'_>) {
-        self.names.retain(|_, known| *known != id);
+        self.names.retain(|_, other_id| *other_id != id);
         for group in self.namespaces.remove(&id).map(|view| view.groups).unwrap_or_default() {
             self.placements.remove(&group);
             ctx.touch(RowKey::Placement(group));

@@ -1,4 +1,4 @@
-//! Deletes a producer.
+//! Deletes a producer: a named session that a client can resume after a restart.
 
 use crate::machine::Machine;
 use crate::op::applied::{Answer, Reply};

@@ -1,4 +1,6 @@
 //! Deletes dead letters of a subscription. If the log entry's work budget runs out, the reply says which remain.
+//!
+//! Dead letters are numbered per subscription, and stored in *runs* of consecutive numbers.
 
 use super::redrive::validate_ranges;
 use crate::message::finished::Outcome;
@@ -20,12 +22,12 @@ impl Shard {
         for DeadLetterRange { first, last } in ranges {
             while let Some((number, dead_run)) = self.dead_letters_in(id, (*first, *last)) {
                 let count = dead_run.run.count;
-                let done = self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx);
-                messages += done;
-                if done < count {
+                let discarded = self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx);
+                messages += discarded;
+                if discarded < count {
                     return Ok(Answer::DeadLetters {
                         messages,
-                        remaining: self.remaining_dead_letters(id, number + done, *last),
+                        remaining: self.remaining_dead_letters(id, number + discarded, *last),
                     });
                 }
             }

@@ -17,12 +17,12 @@ impl System {
             return Ok(Answer::Done);
         }
         nodes.iter().try_for_each(check_record)?;
-        let known: BTreeMap<_, _> = nodes.iter().map(|record| (record.node, record.clone())).collect();
-        if known.is_empty() || known.len() != nodes.len() {
+        let records: BTreeMap<_, _> = nodes.iter().map(|record| (record.node, record.clone())).collect();
+        if records.is_empty() || records.len() != nodes.len() {
             return Err(Invalid::InitialNodes.into());
         }
-        known.keys().for_each(|id| ctx.touch(RowKey::Node(*id)));
-        self.nodes = known;
+        records.keys().for_each(|id| ctx.touch(RowKey::Node(*id)));
+        self.nodes = records;
         if let Ok(default) = NamespaceName::parse(NamespaceName::DEFAULT) {
             self.create_namespace(&default, 1, ctx)?;
         }

@@ -30,15 +30,16 @@ impl System {
         if let Some(unknown) = to.iter().find(|n| !self.nodes.contains_key(n)) {
             return Err(OpError::NodeNotFound(*unknown));
         }
-        let former = self.moves.get(&group);
-        let should_start = former.map_or(from != to, |former| self.needs_new_target(former));
+        let former_targets = self.moves.get(&group);
+        let should_start =
+            former_targets.map_or(from != to, |former_targets| self.needs_new_target(former_targets));
         if placement.nodes != from || !should_start {
             return Ok(Answer::Done);
         }
-        if let Some(former) = self.moves.insert(group, to.to_vec())
+        if let Some(former_targets) = self.moves.insert(group, to.to_vec())
             && let Some(placement) = self.placements.get_mut(&group)
         {
-            placement.nodes.extend(former);
+            placement.nodes.extend(former_targets);
             placement.nodes.sort_unstable();
             placement.nodes.dedup();
             ctx.touch(RowKey::Placement(group));
@@ -48,11 +49,11 @@ impl System {
         Ok(Answer::Done)
     }
 
-    /// Completes a move, and clears the group's first voters. From now on a node without data for the group waits to
-    /// receive the log, even if it was a first voter: it may have left the group in the meantime and lost the record of
-    /// its votes.
+    /// Completes a move, and clears the group's initial voters. From now on a node without data for the group waits to
+    /// receive the log, even if it was an initial voter: it may have left the group in the meantime and lost the record
+    /// of its votes.
     pub(crate) fn group_moved(&mut self, group: GroupId, to: &[NodeId], ctx: &mut Context<'_>) -> Reply {
-        if self.moves.get(&group).is_none_or(|wanted| wanted != to) {
+        if self.moves.get(&group).is_none_or(|targets| targets != to) {
             return Ok(Answer::Done);
         }
         self.moves.remove(&group);

@@ -1,4 +1,4 @@
-//! Opens the session of a node for a new boot, and ends the node's previous session.
+//! Opens the session of a node for a new boot (a start of its process), and ends the node's previous session.
 
 use crate::machine::Machine;
 use crate::op::applied::{Answer, Reply};
@@ -9,9 +9,9 @@ use quorate_types::{BootId, NodeId};
 
 impl Machine {
     pub(crate) fn open_node_session(&mut self, node: NodeId, boot: BootId, ctx: &mut Context<'_>) -> Reply {
-        if let Some((session, known)) = self.sessions.node_session(node) {
-            if known >= boot {
-                return Err(OpError::StaleBoot { node, boot, current: known });
+        if let Some((session, current_boot)) = self.sessions.node_session(node) {
+            if current_boot >= boot {
+                return Err(OpError::StaleBoot { node, boot, current: current_boot });
             }
             self.end_session(session, &OpError::NodeRestarted(node), ctx);
         }

@@ -1,4 +1,7 @@
 //! Creates a producer (a named session), or reopens one and fences its previous session.
+//!
+//! Operations in a *fenced* session are refused. An *instance* identifies the client that opens the producer, so that a
+//! retry of its request does not fence its own session. The *owner* is the user or address whose limits apply.
 
 use crate::machine::Machine;
 use crate::message::options::KeyHash;

@@ -1,4 +1,4 @@
-//! Opens a client session.
+//! Opens a client session. Its *owner* is the user or address whose session limit it counts against.
 
 use crate::machine::Machine;
 use crate::message::options::KeyHash;

@@ -1,4 +1,7 @@
 //! Opens a shard, because its namespace was created or its deletion was cancelled.
+//!
+//! Only an open shard accepts new topics and subscriptions. The *revision* is a counter that orders concurrent
+//! creations and deletions of the namespace.
 
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::OpError;

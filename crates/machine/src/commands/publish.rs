@@ -2,6 +2,10 @@
 //!
 //! A publish is checked first (limits, duplicate message id, routing, backlog limits) and is then stored completely or
 //! not at all. A range of messages is written `(start, count)`, relative to the first message of the publish.
+//!
+//! A *fragment* holds the payloads of one publish in the log entry (see [`crate::block`]), and the topic refers to them
+//! with a [`Block`]. A *run* is consecutive messages with the same subject and options. A *label* is the subset of the
+//! options that a subscription stores. *Steps* are the unit in which [`Context`] limits the work of an operation.
 
 use crate::block;
 use crate::config::TopicConfig;
@@ -45,8 +49,8 @@ impl Shard {
     ) -> Result<Appended, OpError> {
         let checked = validate(publish, ctx)?;
         self.check_publish_shard(publish)?;
-        if let Some(first) = self.original_result(publish.topic, checked, ctx)? {
-            return Ok(first);
+        if let Some(original) = self.original_result(publish.topic, checked, ctx)? {
+            return Ok(original);
         }
         self.check_message_id_limit(publish.topic, checked, 0, ctx)?;
         let routing = self.routing_of(publish, ctx)?;
@@ -91,7 +95,7 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) -> Appended {
         let block = Block {
-            has_timed_messages: checked.timed,
+            has_timed_messages: checked.has_timing,
             ..Block::new(fragment, checked.count, publish.fragment_bytes, ctx)
         };
         let appended = self.append_and_forward(publish.runs, block, routing, ctx);
@@ -119,8 +123,8 @@ impl Shard {
         if count > 1 {
             return Err(Invalid::MessageIdInBatch { topic: topic.to_owned(), count }.into());
         }
-        let known = state.message_ids.find(message_id, window, ctx.now);
-        Ok(known
+        let record = state.message_ids.find(message_id, window, ctx.now);
+        Ok(record
             .filter(|_| !simulation::bug_enabled("a duplicate message ID is not detected"))
             .map(MessageIdRecord::duplicate_reply))
     }
@@ -184,7 +188,7 @@ impl Shard {
             self.backlog_limits.tracking_bytes > 0 && routes.iter().any(|(id, _)| tracks_bytes(id));
         topic.next_offset += u64::from(count);
         ctx.touch(RowKey::Topic(id));
-        let settled = !topic.settled_blocks.is_empty();
+        let had_settled_blocks = !topic.settled_blocks.is_empty();
         if block.unsettled > 0 || topic.retains_settled() {
             let index = block.index;
             if topic.append(first_offset, block, ctx.dirty) {
@@ -196,7 +200,7 @@ impl Shard {
         }
         topic.index_keys(first_offset, runs, ctx);
         // Retention needs to run only if the topic has, or had, retained settled messages.
-        if settled || !topic.settled_blocks.is_empty() {
+        if had_settled_blocks || !topic.settled_blocks.is_empty() {
             ctx.changed_topics.insert(id);
         }
         let mut discarded = Vec::new();
@@ -223,8 +227,8 @@ impl Shard {
         ttl: Option<Duration>,
         ctx: &mut Context<'_>,
     ) {
-        let timed = !routes.is_empty() && runs.into_iter().any(|run| run.options.has_timing());
-        let (mut numbered, mut plain) = (None, None);
+        let has_timing = !routes.is_empty() && runs.into_iter().any(|run| run.options.has_timing());
+        let (mut numbered, mut all_default) = (None, None);
         let common_label = MessageOptions::default().label(ctx.now, ttl);
         for routes in routes.chunk_by(|a, b| a.0 == b.0) {
             if first_offset % 50 == 49 && simulation::bug_enabled("one publish in fifty is not routed") {
@@ -239,9 +243,10 @@ impl Shard {
                 attempts: 0,
                 label,
             };
-            let labels_differ = timed
+            let labels_differ = has_timing
                 || (subscription.config.routes_by_options()
-                    && !*plain.get_or_insert_with(|| runs.into_iter().all(|run| run.options.is_default())));
+                    && !*all_default
+                        .get_or_insert_with(|| runs.into_iter().all(|run| run.options.is_default())));
             for (_, range) in routes.iter().copied() {
                 if subscription.tracks_bytes() {
                     subscription.add_backlog_bytes(self.topics.get(&id), (first_offset + range.0, range.1));
@@ -251,10 +256,10 @@ impl Shard {
                     continue;
                 }
                 let numbered = numbered.get_or_insert_with(|| NumberedRuns::new(runs));
-                let labelled = |options: MessageOptions| {
-                    (subscription.label(options.label(ctx.now, ttl)), options.delivery_time(ctx.now))
+                let label_of = |options: MessageOptions| {
+                    (subscription.relevant_label(options.label(ctx.now, ttl)), options.delivery_time(ctx.now))
                 };
-                for (start, count, (label, due)) in split_by_label(numbered, range, labelled) {
+                for (start, count, (label, due)) in split_by_label(numbered, range, label_of) {
                     subscription.enqueue(run((start, count), label), due, ctx);
                 }
             }
@@ -269,21 +274,22 @@ pub(super) struct ValidatedPublish {
     /// The first message id in the publish, if any.
     pub(super) message_id: Option<KeyHash>,
     /// Whether any message has its own time to live, delivery time or delay.
-    timed: bool,
+    has_timing: bool,
 }
 
 /// Checks that a publish is well-formed and within the limits.
 pub(super) fn validate(publish: &PublishView<'_>, ctx: &Context<'_>) -> Result<ValidatedPublish, OpError> {
     let (topic, limits) = (publish.topic, ctx.limits);
-    let (mut messages, mut least, mut message_id, mut timed) = (Some(0u32), u32::MAX, None, false);
+    let (mut messages, mut shortest_run, mut message_id, mut has_timing) =
+        (Some(0u32), u32::MAX, None, false);
     for RunView { count, options, .. } in publish.runs {
         messages = messages.and_then(|sum| sum.checked_add(count));
-        least = least.min(count);
+        shortest_run = shortest_run.min(count);
         message_id = message_id.or(Some(options.message_id).filter(|id| id.is_some()));
-        timed |= options.has_timing();
+        has_timing |= options.has_timing();
         options.check(ctx.now).map_err(|problem| Invalid::Message { topic: topic.to_owned(), problem })?;
     }
-    if messages == Some(0) || least == 0 {
+    if messages == Some(0) || shortest_run == 0 {
         return Err(Invalid::NoMessages(topic.to_owned()).into());
     }
     let max = limits.publish_messages_max;
@@ -297,38 +303,38 @@ pub(super) fn validate(publish: &PublishView<'_>, ctx: &Context<'_>) -> Result<V
     if (publish.fragment_bytes as usize) < block::fragment_bytes(count as usize, 0) {
         return Err(Invalid::FragmentTooSmall { bytes: publish.fragment_bytes, count }.into());
     }
-    Ok(ValidatedPublish { count, message_id, timed })
+    Ok(ValidatedPublish { count, message_id, has_timing })
 }
 
 /// Splits a range into maximal `(start, count, label)` parts whose messages have the same label.
 fn split_by_label<T: PartialEq>(
     runs: &NumberedRuns<'_>,
     range: MessageRange,
-    labelled: impl Fn(MessageOptions) -> T,
+    label_of: impl Fn(MessageOptions) -> T,
 ) -> Vec<(u64, u64, T)> {
-    let mut found: Vec<(u64, u64, T)> = Vec::new();
+    let mut parts: Vec<(u64, u64, T)> = Vec::new();
     for (start, RunView { count, options, .. }) in runs.in_range(range) {
-        let (count, label) = (u64::from(count), labelled(options));
-        match found.last_mut() {
-            Some((_, n, same)) if *same == label => *n += count,
-            _ => found.push((start, count, label)),
+        let (count, label) = (u64::from(count), label_of(options));
+        match parts.last_mut() {
+            Some((_, n, last_label)) if *last_label == label => *n += count,
+            _ => parts.push((start, count, label)),
         }
     }
-    found
+    parts
 }
 
 /// The ranges of messages that have a key.
 pub(crate) fn keyed_ranges(runs: Runs<'_>) -> Vec<MessageRange> {
-    let mut at = 0;
+    let mut end = 0;
     let range = |run: RunView<'_>| {
-        at += u64::from(run.count);
-        run.options.key.is_some().then_some((at - u64::from(run.count), u64::from(run.count)))
+        end += u64::from(run.count);
+        run.options.key.is_some().then_some((end - u64::from(run.count), u64::from(run.count)))
     };
     runs.filter_map(range).collect()
 }
 
-/// The ranges of messages that are in neither `routes` nor `keyed`: no subscription receives them, and no key retains
-/// them.
+/// The ranges of messages that are in neither `routes` nor `keyed_ranges`: no subscription receives them, and no key
+/// retains them.
 fn uncovered_ranges(routes: &[Route], keyed_ranges: &[MessageRange], count: u32) -> Vec<MessageRange> {
     let all = (0, u64::from(count));
     if routes.iter().any(|(_, range)| *range == all) {
@@ -341,8 +347,8 @@ fn uncovered_ranges(routes: &[Route], keyed_ranges: &[MessageRange], count: u32)
 /// Converts ranges of messages to the form in which an answer reports them as discarded.
 pub(crate) fn discarded_ranges(ranges: &[MessageRange]) -> Vec<Discarded> {
     // A publish has at most 10,000 messages.
-    let small = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
-    ranges.iter().map(|(first, count)| Discarded { first: small(*first), count: small(*count) }).collect()
+    let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
+    ranges.iter().map(|(first, count)| Discarded { first: to_u32(*first), count: to_u32(*count) }).collect()
 }
 
 #[cfg(test)]

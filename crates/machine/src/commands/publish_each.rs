@@ -1,4 +1,6 @@
 //! Applies the publishes of one publisher to several topics, in order.
+//!
+//! The payloads of each publish form one *fragment* of the log entry's block (see [`crate::block`]).
 
 use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::Publishes;
@@ -17,7 +19,7 @@ impl Shard {
         fragment: Option<u32>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let mut at = fragment.ok_or(Invalid::FragmentMismatch)?;
+        let mut fragment_start = fragment.ok_or(Invalid::FragmentMismatch)?;
         if publishes.count() == 0 {
             return Err(Invalid::NoTopics.into());
         }
@@ -28,9 +30,9 @@ impl Shard {
         }
         let mut outcomes = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
         for publish in publishes.iter() {
-            outcomes.push(self.append(&publish, at, ctx));
+            outcomes.push(self.append(&publish, fragment_start, ctx));
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
-            at = at.saturating_add(publish.fragment_bytes);
+            fragment_start = fragment_start.saturating_add(publish.fragment_bytes);
         }
         simulation::reached("publish to several topics");
         Ok(Answer::PublishedEach { outcomes, log_id: ctx.id })

@@ -18,12 +18,12 @@ impl System {
         {
             return Err(Invalid::QuotaUserName { max: QuotaTarget::USER_BYTES_MAX }.into());
         }
-        let known = self.quota_number(target);
-        if known.is_none() && self.quotas.len() >= Quota::COUNT_MAX {
+        let existing_number = self.quota_number(target);
+        if existing_number.is_none() && self.quotas.len() >= Quota::COUNT_MAX {
             return Err(Limit::Quotas { max: Quota::COUNT_MAX }.into());
         }
-        let free = || (1..).find(|number| !self.quotas.contains_key(number)).unwrap_or(u64::MAX);
-        let number = known.unwrap_or_else(free);
+        let lowest_unused = || (1..).find(|number| !self.quotas.contains_key(number)).unwrap_or(u64::MAX);
+        let number = existing_number.unwrap_or_else(lowest_unused);
         self.quotas.insert(number, (target.clone(), quota));
         ctx.touch(RowKey::Quota(number));
         Self::notify_placement_changed(&mut ctx.effects);

@@ -1,4 +1,7 @@
 //! Redrive: moves dead letters of a subscription back into its queue, to be delivered again.
+//!
+//! Dead letters are numbered per subscription, and stored in *runs* of consecutive numbers. A *backfill* routes already
+//! stored messages to a subscription after a bind or a seek.
 
 use crate::op::DeadLetterRange;
 use crate::op::applied::{Answer, Reply};
@@ -30,14 +33,14 @@ impl Shard {
                         remaining: self.remaining_dead_letters(id, number, *last),
                     });
                 }
-                let wanted = self.redrivable_count(id, &dead_run);
-                let count = self.count_fitting_backlog(id, &dead_run.run, wanted);
+                let redrivable = self.redrivable_count(id, &dead_run);
+                let count = self.count_fitting_backlog(id, &dead_run.run, redrivable);
                 if count > 0 {
                     simulation::reached("dead letter redriven");
                     self.requeue_dead_letters(id, (number, count), ctx);
                     messages += count;
                 }
-                if count < wanted {
+                if count < redrivable {
                     // The backlog is full. The next request is refused unless consumers have settled messages in the
                     // meantime.
                     let remaining = self.remaining_dead_letters(id, number + count, *last);
@@ -64,7 +67,7 @@ impl Shard {
         Some(DeadLetterRange { first, last: last.min(newest) })
     }
 
-    /// The first run of dead letters in a range of numbers.
+    /// The first run of dead letters in an inclusive range of numbers, with the number of its first message.
     pub(super) fn dead_letters_in(
         &self,
         id: SubscriptionId,
@@ -79,7 +82,7 @@ impl Shard {
         let Some(topic) = self.topics.get(&dead_run.run.topic).filter(|topic| !topic.is_deleting()) else {
             return 0;
         };
-        let cursor = topic.backfills.get(&id).map_or(u64::MAX, |at| at.cursor);
+        let cursor = topic.backfills.get(&id).map_or(u64::MAX, |backfill| backfill.cursor);
         cursor.saturating_sub(dead_run.run.offset).min(dead_run.run.count)
     }
 
@@ -93,6 +96,7 @@ impl Shard {
         if let Some((max, topic)) = limit.bytes_max.zip(self.topics.get(&run.topic)) {
             let bytes_left = max.saturating_sub(subscription.backlog_bytes);
             let fits = |count| topic.bytes_in_range(run.offset, count, u32::MAX) <= bytes_left;
+            // Binary search for the largest count that fits.
             let mut too_many = count + 1;
             if !fits(count) {
                 (too_many, count) = (count, 0);

@@ -10,7 +10,7 @@ use crate::shard::{Context, ReadyRun, Shard};
 use quorate_types::simulation;
 use quorate_types::{SubscriptionId, SubscriptionName};
 
-/// Consecutive unleased messages of a subscription that are in one block.
+/// Consecutive ready or delayed messages of a subscription that are in one block, and so have the same provenance.
 struct UnleasedRun {
     position: u64,
     run: ReadyRun,
@@ -50,9 +50,9 @@ impl Shard {
                 if count < run.count {
                     let name =
                         self.subscriptions.get(&origin).map_or(name, |subscription| &subscription.name);
-                    let done = Answer::DeadLetters { messages, remaining: remaining(position + count) };
+                    let answer = Answer::DeadLetters { messages, remaining: remaining(position + count) };
                     return if messages > 0 {
-                        Ok(done)
+                        Ok(answer)
                     } else {
                         Err(OpError::RedriveBacklogFull(name.clone()))
                     };
@@ -91,7 +91,7 @@ impl Shard {
             topic.add_unsettled_range((run.offset, run.count), target.tracks_bytes(), ctx);
             target.add_backlog_bytes(Some(topic), (run.offset, run.count));
         }
-        let label = target.label(run.label.without_expiry());
+        let label = target.relevant_label(run.label.without_expiry());
         target.enqueue(ReadyRun { attempts: 0, label, ..run }, ctx.now, ctx);
         // The messages may now be queued after messages with higher offsets of the same topic.
         target.last_rewind_position = target.next_position;

@@ -12,18 +12,18 @@ use quorate_types::NodeId;
 const ADDRESS_BYTES_MAX: usize = 260;
 
 impl System {
-    /// Does not update the first voters of placements: they record the incarnations on which the groups were created.
+    /// Does not update the initial voters of placements: they record the incarnations on which the groups were created.
     pub(crate) fn register_node(&mut self, record: &NodeRecord, ctx: &mut Context<'_>) -> Reply {
         check_record(record)?;
         let removed = self.removed_incarnation(record.node);
-        let Some(known) = self.nodes.get_mut(&record.node) else {
+        let Some(stored_record) = self.nodes.get_mut(&record.node) else {
             if removed.is_some() {
                 return Err(OpError::NodeRemoved(record.node));
             }
             return Err(Invalid::NotAMember(record.node).into());
         };
-        if known != record {
-            known.clone_from(record);
+        if stored_record != record {
+            stored_record.clone_from(record);
             ctx.touch(RowKey::Node(record.node));
             Self::notify_placement_changed(&mut ctx.effects);
         }
@@ -35,9 +35,9 @@ pub(super) fn check_record(record: &NodeRecord) -> Result<(), OpError> {
     if record.node == NodeId::new(0) {
         return Err(Invalid::ZeroNodeId.into());
     }
-    let long =
+    let too_long =
         [&record.peer_address, &record.client_address].into_iter().find(|a| a.len() > ADDRESS_BYTES_MAX);
-    match long {
+    match too_long {
         Some(address) => {
             Err(Invalid::AddressTooLong { node: record.node, bytes: address.len(), max: ADDRESS_BYTES_MAX }
                 .into())

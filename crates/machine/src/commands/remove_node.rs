@@ -23,12 +23,12 @@ impl System {
         if self.is_leaving(node) {
             return Ok(Answer::Done);
         }
-        let left = self.nodes.keys().filter(|n| **n != node && !self.is_leaving(**n)).count();
+        let remaining = self.nodes.keys().filter(|n| **n != node && !self.is_leaving(**n)).count();
         // A group whose move was redirected is temporarily on more than `REPLICAS` nodes.
         let replicas =
             self.placements.values().map(|p| p.nodes.len().min(REPLICAS)).max().unwrap_or(1).max(1);
-        if left < replicas {
-            return Err(OpError::TooFewNodes { node, remaining: left, replicas });
+        if remaining < replicas {
+            return Err(OpError::TooFewNodes { node, remaining, replicas });
         }
         self.places.entry(node).or_default().leaving = true;
         ctx.touch(RowKey::NodeStatus(node));

@@ -31,19 +31,19 @@ impl System {
         if name.as_str() == NamespaceName::DEFAULT && shards != 1 {
             return Err(Invalid::DefaultNamespaceShards(shards).into());
         }
-        if let Some(known) = self.namespace(name) {
-            if self.restoring.get(&known.id) == Some(&token) && known.groups.len() == shards as usize {
-                let (id, groups, revision) = (known.id, known.groups, known.revision);
+        if let Some(existing) = self.namespace(name) {
+            if self.restoring.get(&existing.id) == Some(&token) && existing.groups.len() == shards as usize {
+                let (id, groups, revision) = (existing.id, existing.groups, existing.revision);
                 return Ok(Answer::NamespaceCreated { id, groups, revision });
             }
             self.check_not_restoring(name)?;
             // The existing namespace can be replaced only if its shards were closed while empty and have not been
             // opened since.
-            if replaces != Some((known.id, known.revision)) {
+            if replaces != Some((existing.id, existing.revision)) {
                 return Err(OpError::RestoreTargetExists(name.clone()));
             }
             Shards::new(shards).map_err(|_| Invalid::ShardCount(shards))?;
-            self.remove_namespace(known.id, ctx);
+            self.remove_namespace(existing.id, ctx);
         }
         let answer = self.create_namespace(name, shards, ctx)?;
         if let Answer::NamespaceCreated { id, .. } = answer {
@@ -56,7 +56,7 @@ impl System {
     /// The proposer has checked that all shards are restored. That cannot change afterwards.
     fn open_restored(&mut self, id: NamespaceId, token: &RestoreToken, ctx: &mut Context<'_>) -> Reply {
         match self.restoring.get(&id) {
-            Some(known) if known == token => {
+            Some(current_token) if current_token == token => {
                 self.restoring.remove(&id);
                 ctx.touch(RowKey::RestoredNamespace(id));
                 // Notify the tasks that wait for changes to namespaces.

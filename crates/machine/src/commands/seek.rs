@@ -1,4 +1,7 @@
 //! Moves a subscription to another point in its topics: an offset, a time or a mark.
+//!
+//! A seek purges the subscription's queue and starts a *backfill*, which routes the stored messages of each topic from
+//! the new start on.
 
 use super::bind::start_offset;
 use super::mark_not_found;

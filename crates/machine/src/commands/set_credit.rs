@@ -1,4 +1,4 @@
-//! Replaces a consumer's credit.
+//! Replaces a consumer's credit: the most unsettled messages that it may hold.
 
 use super::check_credit;
 use crate::op::applied::{Answer, Reply};

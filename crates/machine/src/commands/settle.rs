@@ -34,9 +34,9 @@ impl Shard {
         // An earlier operation in the same log entry may have requeued a message. Later messages with the same key are
         // redelivered after it, so the consumer can no longer settle them.
         self.revoke_out_of_order_leases(subscription_id, ctx);
-        let leases =
+        let lease_count =
             self.consumers.get(&consumer_id).map_or(0, |consumer| consumer.lease_starts.len() as u64);
-        validate(settlements.iter().map(|s| (s, leases)), ctx)?;
+        validate(settlements.iter().map(|s| (s, lease_count)), ctx)?;
         let mut results = Vec::with_capacity(settlements.len());
         for settlement in settlements {
             // An earlier settlement may have requeued a message. Later messages with its key must not be finished
@@ -99,8 +99,8 @@ impl Shard {
     /// `first`.
     pub(crate) fn candidate_leases(&self, consumer_id: ConsumerId, first: u64, last: u64) -> Vec<u64> {
         let Some(consumer) = self.consumers.get(&consumer_id) else { return Vec::new() };
-        let before = consumer.lease_starts.range(..=first).next_back();
-        before
+        let preceding = consumer.lease_starts.range(..=first).next_back();
+        preceding
             .into_iter()
             .chain(consumer.lease_starts.range((Excluded(first), Included(last))))
             .copied()
@@ -122,8 +122,8 @@ impl Shard {
         let subscription = self.subscriptions.get(&subscription_id).filter(|s| !s.leases_revoked);
         let lease = subscription.and_then(|s| s.leases.get(&position));
         let ignore_attempt = simulation::bug_enabled("ignore the attempt number of a settlement");
-        let stale = |lease: &Lease| lease.attempt != settlement.attempt && !ignore_attempt;
-        if lease.is_none_or(|lease| stale(lease) || self.is_deleting(lease.topic)) {
+        let is_stale = |lease: &Lease| lease.attempt != settlement.attempt && !ignore_attempt;
+        if lease.is_none_or(|lease| is_stale(lease) || self.is_deleting(lease.topic)) {
             simulation::reached("stale lease refused");
             return 0;
         }
@@ -138,22 +138,22 @@ impl Shard {
             return 0;
         };
         let lease = part.lease;
-        let place = (subscription_id, part.position);
+        let location = (subscription_id, part.position);
         match settlement.verdict {
             Verdict::Ack => self.finish_messages(subscription_id, &lease, Outcome::Acked, ctx),
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
                 subscription.counters.acked += lease.count
             }
-            Verdict::Nack => self.requeue(place, &lease, lease.count, LeaseEndReason::Failed, ctx),
+            Verdict::Nack => self.requeue(location, &lease, lease.count, LeaseEndReason::Failed, ctx),
             Verdict::NackAfter { delay_ms } => {
-                let ending = LeaseEndReason::FailedWithDelay(Duration::from_millis(u64::from(delay_ms)));
-                self.requeue(place, &lease, lease.count, ending, ctx);
+                let reason = LeaseEndReason::FailedWithDelay(Duration::from_millis(u64::from(delay_ms)));
+                self.requeue(location, &lease, lease.count, reason, ctx);
             }
             Verdict::Release => {
                 simulation::reached("message released");
-                self.requeue(place, &lease, 0, LeaseEndReason::Detached, ctx);
+                self.requeue(location, &lease, 0, LeaseEndReason::Detached, ctx);
             }
-            Verdict::Reject => self.dead_letter_or_drop(place, &lease, DeathReason::Rejected, ctx),
+            Verdict::Reject => self.dead_letter_or_drop(location, &lease, DeathReason::Rejected, ctx),
             // The consumer keeps the messages, so it gets no credit back.
             Verdict::Extend => return self.extend_lease(subscription_id, &part, ctx),
         }
@@ -194,8 +194,8 @@ impl Subscription {
     }
 }
 
-/// Checks the settlements of one request, each given with the number of leases that its consumer has, and counts their
-/// steps.
+/// Checks the settlements of one request, each given with the number of leases that its consumer has, and charges their
+/// work to the operation.
 pub(super) fn validate<'a>(
     settlements: impl Iterator<Item = (&'a Settlement, u64)>,
     ctx: &mut Context<'_>,
@@ -210,7 +210,7 @@ fn count_leases_covered<'a>(
     settlements: impl Iterator<Item = (&'a Settlement, u64)>,
 ) -> Result<u64, OpError> {
     let (mut count, mut leases_covered) = (0, 0u64);
-    for (settlement, leases) in settlements {
+    for (settlement, lease_count) in settlements {
         if settlement.last < settlement.first {
             return Err(Invalid::ReversedRange { first: settlement.first, last: settlement.last }.into());
         }
@@ -223,7 +223,7 @@ fn count_leases_covered<'a>(
         count += 1;
         // At most one lease per position, but no more than the consumer has. The lookup itself counts as one.
         leases_covered = leases_covered
-            .saturating_add((settlement.last - settlement.first).saturating_add(1).min(leases + 1));
+            .saturating_add((settlement.last - settlement.first).saturating_add(1).min(lease_count + 1));
     }
     let count_max = Settlement::PER_OP_MAX;
     if count > count_max || leases_covered > LEASES_COVERED_MAX {

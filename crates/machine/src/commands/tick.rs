@@ -5,7 +5,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::shard::Context;
 
 impl Machine {
-    /// Expires client sessions first. Each uses one transition of the entry's work budget.
+    /// Expires client and producer sessions first. Each uses one unit of the entry's work budget.
     pub(crate) fn tick(&mut self, ctx: &mut Context<'_>) -> Reply {
         while let Some(session) = self.sessions.first_expired(ctx.now) {
             if !ctx.spend() {

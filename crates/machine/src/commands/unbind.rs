@@ -1,5 +1,5 @@
-//! Removes a binding. Messages that were already routed stay in the subscription. Messages that a backfill has not
-//! reached yet are not routed.
+//! Removes a binding. Messages that were already routed stay in the subscription. If the binding started in the past,
+//! stored messages that its backfill has not reached yet are not routed.
 
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::OpError;

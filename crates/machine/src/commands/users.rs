@@ -24,10 +24,10 @@ impl System {
         only_if_first: bool,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let known = self.access.users.get(&user.name).map(|known| known.name.clone());
-        let other = || self.access.users.keys().next().cloned().filter(|_| only_if_first);
-        if let Some(known) = known.or_else(other) {
-            return Err(OpError::UserExists(known));
+        let existing = self.access.users.get(&user.name).map(|existing| existing.name.clone());
+        let any_user = || self.access.users.keys().next().cloned().filter(|_| only_if_first);
+        if let Some(existing) = existing.or_else(any_user) {
+            return Err(OpError::UserExists(existing));
         }
         if self.access.users.len() >= USERS_MAX {
             return Err(Limit::Users { max: USERS_MAX }.into());
@@ -78,9 +78,9 @@ impl System {
         if roles.len() > ROLES_OF_USER_MAX {
             return Err(Limit::RolesOfUser { max: ROLES_OF_USER_MAX }.into());
         }
-        let known =
+        let exists =
             |role: &RoleName| role.as_str() == RoleName::ADMIN || self.access.roles.contains_key(role);
-        match roles.iter().find(|role| !known(role)) {
+        match roles.iter().find(|role| !exists(role)) {
             Some(role) => Err(OpError::RoleNotFound(role.clone())),
             None => Ok(()),
         }

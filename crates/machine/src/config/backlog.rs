@@ -55,20 +55,20 @@ impl BacklogLimit {
     /// The number of messages and bytes by which a backlog of this size exceeds the limit; `None` if it is within the
     /// limit.
     pub(crate) fn exceeded_by(&self, messages: u64, bytes: u64) -> Option<(u64, u64)> {
-        let above = |have: u64, max: Option<u64>| max.map_or(0, |max| have.saturating_sub(max));
-        let over = (above(messages, self.messages_max), above(bytes, self.bytes_max));
-        (over != (0, 0)).then_some(over)
+        let excess_over = |size: u64, max: Option<u64>| max.map_or(0, |max| size.saturating_sub(max));
+        let excess = (excess_over(messages, self.messages_max), excess_over(bytes, self.bytes_max));
+        (excess != (0, 0)).then_some(excess)
     }
 
     /// Checks that the settings are consistent.
-    pub(crate) fn check(&self, keeps_dead_letters: bool) -> Result<(), InvalidSetting> {
+    pub(crate) fn check(&self, retains_dead_letters: bool) -> Result<(), InvalidSetting> {
         if self.messages_max == Some(0) || self.bytes_max == Some(0) {
             return Err(InvalidSetting::ZeroBacklog);
         }
         if self.when_full != WhenFull::RejectPublish && !self.is_set() {
             return Err(InvalidSetting::WhenFullWithoutLimit);
         }
-        if self.when_full == WhenFull::DeadLetterOldest && !keeps_dead_letters {
+        if self.when_full == WhenFull::DeadLetterOldest && !retains_dead_letters {
             return Err(InvalidSetting::WhenFullWithoutDeadLetters);
         }
         Ok(())

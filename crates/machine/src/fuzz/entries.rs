@@ -125,7 +125,7 @@ fn fuzz_block() {
 }
 
 fn read_random_range(block: &Bytes, source: &mut Source<'_>, second: usize, seen: &InputStats) {
-    let at = if source.flip() { source.number() } else { second as u64 };
+    let at = if source.boolean() { source.number() } else { second as u64 };
     let numbers = [at, source.number(), source.number()].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
     let [at, slot, count] = numbers;
     let bodies = block::bodies(block, at, slot, count);

@@ -54,7 +54,7 @@ fn fuzz_image() {
     let system = seeds::system().machine.image();
     assert!(shard.len() > 20 && system.len() > 8, "{} and {} rows", shard.len(), system.len());
     run!(|source, seen| {
-        match source.flip() {
+        match source.boolean() {
             true => load(SHARD, shard.clone(), source, seen),
             false => load(GroupId::SYSTEM, system.clone(), source, seen),
         }
@@ -77,7 +77,7 @@ fn pairs(rows: &[EncodedRow]) -> Rows {
 /// Restores a shard from the sample backup, after damaging it if `corrupt` is set. Returns whether all steps succeeded.
 fn restore(source: &mut Source<'_>, driver: &mut Driver, corrupt: bool) -> bool {
     let (backup, blocks) = &*BACKUP;
-    let mut head = backup.head.clone();
+    let mut head = backup.header.clone();
     if corrupt && source.one_in(4) {
         head.last_topic = source.number();
         head.last_subscription = source.number();

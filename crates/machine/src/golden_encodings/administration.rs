@@ -123,8 +123,8 @@ fn rows() -> Vec<Example> {
     let mut all = Vec::new();
     let restoring = RestoreProgress {
         token: TOKEN,
-        next: 1 << 40,
-        sessions_after: 300,
+        next_step: 1 << 40,
+        last_session_before: 300,
         producers: 7,
         hash: ContentHash::from_bytes([9; 16]),
         is_complete: true,

@@ -12,7 +12,8 @@ impl Machine {
     /// Executes an operation that has passed the sequence number check.
     ///
     /// `origin` is the session that sent the operation, or `None` for the leader. `fragment` is the byte position of
-    /// the operation's payloads in the entry's block.
+    /// the operation's payloads in the entry's block (see [`crate::block`]), or `None` if the payload lengths that the
+    /// batch declares do not add up to that block.
     pub(super) fn execute(
         &mut self,
         op: &Op,

@@ -17,8 +17,8 @@ pub(crate) struct AppliedBatch<'a> {
 }
 
 /// Computes the hash after log entry `id` from the previous hash. `outcome` is `None` for Raft's own entries.
-pub(crate) fn next(before: u64, id: LogId, outcome: Option<AppliedBatch<'_>>) -> u64 {
-    let mut hasher = Xxh3::with_seed(before);
+pub(crate) fn next(previous_hash: u64, id: LogId, outcome: Option<AppliedBatch<'_>>) -> u64 {
+    let mut hasher = Xxh3::with_seed(previous_hash);
     let mut bytes = Vec::with_capacity(256);
     codec::append(&mut bytes, &id);
     if let Some(AppliedBatch { batch, applied, replies }) = outcome {
@@ -53,8 +53,8 @@ mod tests {
     fn every_part_of_an_entry_changes_the_hash() {
         let batch = Batch { timestamp: Millis::new(1), ops: vec![], block: Bytes::from_static(b"a") };
         let applied = Applied::default();
-        let next = |before, id, batch: &Batch, applied: &Applied| {
-            next(before, id, Some(outcome(batch, applied, &mut Vec::new())))
+        let next = |previous_hash, id, batch: &Batch, applied: &Applied| {
+            next(previous_hash, id, Some(outcome(batch, applied, &mut Vec::new())))
         };
         let first = next(0, ID, &batch, &applied);
         assert_eq!(first, next(0, ID, &batch.clone(), &applied));

@@ -1,4 +1,5 @@
-//! Converts the state machine to rows and rebuilds it from rows. The row formats are defined in [`crate::rows`].
+//! Converts the state machine to rows (key-value records) and rebuilds it from rows. The row formats are defined in
+//! [`crate::rows`].
 
 use super::{GroupState, Machine};
 use crate::codec::encode_row;
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 impl Machine {
     /// How many rows changed since the last call of [`Self::take_changes`].
     #[must_use]
-    pub fn changed_rows(&self) -> usize {
+    pub fn changed_row_count(&self) -> usize {
         self.dirty.len()
     }
 
@@ -43,28 +44,28 @@ impl Machine {
         rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
     ) -> Result<Self, LoadError> {
         let mut machine = Self::new(group);
-        let (mut sorted, mut unknown) = (BTreeMap::new(), None);
+        let (mut sorted, mut unknown_key) = (BTreeMap::new(), None);
         for (bytes, value) in rows {
             match RowKey::decode(&bytes) {
                 Some(key) => _ = sorted.insert(key, value),
-                None => unknown = Some(bytes),
+                None => unknown_key = Some(bytes),
             }
         }
         for (key, value) in &sorted {
             machine.load_row(*key, value)?;
             // Report an unknown key only after the first row (`Meta`) is loaded. If the state has a newer version,
             // unknown rows are expected and the version is the more useful error.
-            if let Some(unknown) = unknown.take() {
-                return Err(LoadError::Key(unknown));
+            if let Some(unknown_key) = unknown_key.take() {
+                return Err(LoadError::Key(unknown_key));
             }
         }
-        if let Some(unknown) = unknown {
-            return Err(LoadError::Key(unknown));
+        if let Some(unknown_key) = unknown_key {
+            return Err(LoadError::Key(unknown_key));
         }
         let sessions = &machine.sessions;
         if let GroupState::Shard(shard) = &mut machine.state {
-            // A shard that is being restored does not have all of its rows yet. The last step of the restore makes this
-            // call.
+            // A shard that is being restored does not have all of its rows yet. The last step of the restore calls
+            // `finish_loading`.
             if !shard.is_restoring() {
                 shard.finish_loading(|session| sessions.node(session).is_some())?;
             }
@@ -84,8 +85,8 @@ impl Machine {
         keys.extend([RowKey::Meta, RowKey::Limits]);
         for (id, session) in self.sessions.iter() {
             keys.insert(RowKey::Session(*id));
-            let of = session.reply_rows_id(*id);
-            keys.extend(session.replies.pages().keys().map(|page| RowKey::ReplyPage(of, *page)));
+            let rows_id = session.reply_rows_id(*id);
+            keys.extend(session.replies.pages().keys().map(|page| RowKey::ReplyPage(rows_id, *page)));
         }
         let producers = &self.sessions.producers;
         keys.extend((!producers.expired().is_empty()).then_some(RowKey::ExpiredProducers));
@@ -99,8 +100,8 @@ impl Machine {
             (RowKey::Limits, _) => Some(encode_row(&self.limits)),
             (RowKey::Session(id), _) => self.sessions.get(id).map(rows::session::encode),
             (RowKey::ReplyPage(id, page), _) => {
-                let owner = self.sessions.producers.by_first_session(id).unwrap_or(id);
-                self.sessions.get(owner)?.replies.pages().get(&page).map(encode_row)
+                let session_id = self.sessions.producers.by_first_session(id).unwrap_or(id);
+                self.sessions.get(session_id)?.replies.pages().get(&page).map(encode_row)
             }
             (RowKey::ExpiredProducers, _) => {
                 let expired = self.sessions.producers.expired();
@@ -196,8 +197,8 @@ impl Machine {
         bytes: &[u8],
     ) -> Result<(), LoadError> {
         let page: ReplyPage = rows::decode(key, bytes)?;
-        let owner = self.sessions.producers.by_first_session(id).unwrap_or(id);
-        let session = self.sessions.get(owner).ok_or_else(|| LoadError::dangling(key))?;
+        let session_id = self.sessions.producers.by_first_session(id).unwrap_or(id);
+        let session = self.sessions.get(session_id).ok_or_else(|| LoadError::dangling(key))?;
         if simulation::bug_enabled("a snapshot loses session sequence numbers") {
             return Ok(());
         }
@@ -205,7 +206,7 @@ impl Machine {
         if page.count == 0 || end.is_none_or(|end| end - 1 > session.last_sequence) {
             return Err(LoadError::contradiction(key));
         }
-        self.sessions.insert_reply_page(owner, first, page);
+        self.sessions.insert_reply_page(session_id, first, page);
         Ok(())
     }
 }

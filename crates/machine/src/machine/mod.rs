@@ -1,5 +1,8 @@
 //! [`Machine`], the state machine of one Raft group. It handles what all groups share (sessions, log time, the hash
 //! chain and the version) and passes every other operation to its [`Shard`] or [`System`].
+//!
+//! The *block* of a log entry holds its payloads, as one *fragment* per publish (see [`crate::block`]). The *hash
+//! chain* covers all applied entries and their results, so that replicas can detect divergence.
 
 use crate::codec;
 use crate::op::Op;
@@ -159,7 +162,7 @@ impl Machine {
         self.version
     }
 
-    /// Advances log time to `at_least`, unless it is already later.
+    /// Advances log time to `check_min`, unless it is already later.
     pub(crate) fn advance_time_to(&mut self, at_least: Millis) {
         self.now = self.now.max(at_least);
     }
@@ -275,6 +278,7 @@ impl Machine {
         self.shard().map(Shard::violations).unwrap_or_default()
     }
 
+    /// Applies one operation unless it is a retry or out of sequence, and caches the reply in its session.
     fn apply_operation(
         &mut self,
         envelope: &Envelope,
@@ -325,6 +329,7 @@ impl Machine {
         }
     }
 
+    /// Records entry `id` as applied, and extends the hash chain with it.
     fn advance(&mut self, id: LogId, outcome: Option<AppliedBatch<'_>>) {
         self.hash = hash_chain::next(self.hash, id, outcome);
         self.applied = Some(id);

@@ -19,7 +19,7 @@ const STEPS_PER_BINDING: u64 = 20;
 enum Estimate {
     /// An upper bound that assumes that every binding matches, and so needs no routing.
     UpperBound,
-    /// Routes the messages.
+    /// A closer estimate, for which the messages are routed without being stored.
     Routed,
 }
 
@@ -27,14 +27,14 @@ impl Machine {
     /// The number of leading operations that together take at most `steps_max` steps if they are applied now, but at
     /// least one. The leader uses it to size log entries, so that no entry keeps a replica busy for long.
     ///
-    /// Messages are routed for this only if the operations would exceed `steps_max` with every binding matching.
+    /// The messages are routed to refine the estimate only if the upper bound exceeds `steps_max`.
     #[must_use]
     pub fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
         let count = |estimate| {
             let mut steps_left = steps_max;
             let fits = |op: &&&Op| {
                 let steps = self.estimate(op, estimate, steps_left.saturating_add(1));
-                steps_left.checked_sub(steps).map(|left| steps_left = left).is_some()
+                steps_left.checked_sub(steps).map(|remaining| steps_left = remaining).is_some()
             };
             ops.iter().take_while(fits).count()
         };
@@ -52,14 +52,14 @@ impl Machine {
     fn estimate(&self, op: &Op, estimate: Estimate, steps_max: u64) -> u64 {
         let mut steps = self.base_steps(op);
         let Some(shard) = self.shard() else { return steps };
-        let mut add = |part: &dyn Fn(u64) -> u64| {
+        let mut add = |steps_of_part: &dyn Fn(u64) -> u64| {
             if steps < steps_max {
-                steps = steps.saturating_add(part(steps_max - steps));
+                steps = steps.saturating_add(steps_of_part(steps_max - steps));
             }
         };
         match op {
             Op::Settle { consumer, settlements } => {
-                add(&|left| shard.steps_of_settle(*consumer, settlements, estimate, left));
+                add(&|remaining| shard.steps_of_settle(*consumer, settlements, estimate, remaining));
             }
             Op::Commit(commit) => {
                 for CommitSettle { subscription, token, settlements, .. } in &commit.settles {
@@ -68,14 +68,14 @@ impl Machine {
                         .get(subscription)
                         .and_then(|id| shard.consumer_by_token(*id, token));
                     let Some(consumer) = holder else { continue };
-                    add(&|left| shard.steps_of_settle(consumer, settlements, estimate, left));
+                    add(&|remaining| shard.steps_of_settle(consumer, settlements, estimate, remaining));
                 }
             }
             _ => {}
         }
         for publish in op.publishes() {
-            add(&|left| match shard.topic_names.get(publish.topic) {
-                Some(topic) => shard.steps_of_routing(topic, publish.runs, estimate, left),
+            add(&|remaining| match shard.topic_names.get(publish.topic) {
+                Some(topic) => shard.steps_of_routing(topic, publish.runs, estimate, remaining),
                 None => STEPS_PER_ROUTE,
             });
         }

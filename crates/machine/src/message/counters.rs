@@ -24,7 +24,7 @@ pub struct MessageCounters {
     pub dead_lettered: u64,
     /// Messages that failed and were not retained as dead letters, and dead letters that exceeded their maximum age.
     pub dropped: u64,
-    /// Messages that were removed by a purge or a seek, discarded, or deleted with their topic.
+    /// Messages that were removed by a purge, a seek or a cancel, discarded, or deleted with their topic.
     pub purged: u64,
     /// Deliveries that ended with a nack or without a settlement. Not a state, so [`Self::is_conserved`] ignores it.
     pub redelivered: u64,

@@ -1,4 +1,6 @@
 //! Per-message options that a publisher can set (key, id, priority, times), and the subset that a subscription stores.
+//!
+//! Options are stored once per *run*: consecutive messages that share them.
 
 use crate::op_error::InvalidMessage;
 use bytes::BufMut;
@@ -108,17 +110,17 @@ impl MessageOptions {
         self.ttl_ms > 0 || self.deliver_at > Millis::default() || self.delay_ms > 0
     }
 
-    /// The earliest delivery time of a message that was stored at `stored`.
-    pub(crate) fn delivery_time(&self, stored: Millis) -> Millis {
-        stored.after(Duration::from_millis(self.delay_ms)).max(self.deliver_at)
+    /// The earliest delivery time of a message that was stored at log time `stored_at`.
+    pub(crate) fn delivery_time(&self, stored_at: Millis) -> Millis {
+        stored_at.after(Duration::from_millis(self.delay_ms)).max(self.deliver_at)
     }
 
-    /// The label of a message that was stored at `stored`. The shorter of the message's own time to live and
-    /// `topic_ttl` applies.
-    pub(crate) fn label(&self, stored: Millis, topic_ttl: Option<Duration>) -> Label {
-        let own = Some(Duration::from_millis(self.ttl_ms)).filter(|ttl| !ttl.is_zero());
-        let ttl = own.into_iter().chain(topic_ttl).min();
-        let expires = ttl.map_or(Millis::default(), |ttl| self.delivery_time(stored).after(ttl));
+    /// The label of a message that was stored at log time `stored_at`. The shorter of the message's own time to live
+    /// and `topic_ttl` applies.
+    pub(crate) fn label(&self, stored_at: Millis, topic_ttl: Option<Duration>) -> Label {
+        let own_ttl = Some(Duration::from_millis(self.ttl_ms)).filter(|ttl| !ttl.is_zero());
+        let ttl = own_ttl.into_iter().chain(topic_ttl).min();
+        let expires = ttl.map_or(Millis::default(), |ttl| self.delivery_time(stored_at).after(ttl));
         Label { key: self.key, priority: self.priority, expires }
     }
 

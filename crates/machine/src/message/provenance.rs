@@ -5,7 +5,7 @@
 use quorate_types::{Millis, SubscriptionName, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// Where messages were first stored. It applies to all messages of a block that refers to another topic's block.
+/// Where consecutive messages were first stored, before they were forwarded or dead-lettered to another topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provenance {
     /// The topic that the messages were published to. It may have been deleted since.
@@ -48,9 +48,10 @@ impl Provenance {
 
     /// Adds a death, which is newer than all others.
     pub(crate) fn add_death(&mut self, death: &Death) {
-        let same = |known: &Death| (&known.subscription, known.reason) == (&death.subscription, death.reason);
-        let before = self.deaths.iter().position(same).map(|at| self.deaths.remove(at));
-        let count = before.map_or(0, |before| before.count).saturating_add(death.count);
+        let is_same =
+            |other: &Death| (&other.subscription, other.reason) == (&death.subscription, death.reason);
+        let previous = self.deaths.iter().position(is_same).map(|at| self.deaths.remove(at));
+        let count = previous.map_or(0, |previous| previous.count).saturating_add(death.count);
         self.deaths.insert(0, Death { count, ..death.clone() });
         self.deaths.truncate(Self::DEATHS_MAX);
     }
@@ -59,9 +60,9 @@ impl Provenance {
     /// there before, and neither that death nor a later one was a rejection by a consumer. RabbitMQ ends cycles by the
     /// same rule.
     pub(crate) fn is_cycle(&self, subscription: &SubscriptionName) -> bool {
-        let here = self.deaths.iter().position(|death| death.subscription == *subscription);
-        let since = here.and_then(|here| self.deaths.get(..=here));
-        since.is_some_and(|since| since.iter().all(|death| death.reason != DeathReason::Rejected))
+        let index = self.deaths.iter().position(|death| death.subscription == *subscription);
+        let recent = index.and_then(|index| self.deaths.get(..=index));
+        recent.is_some_and(|recent| recent.iter().all(|death| death.reason != DeathReason::Rejected))
     }
 }
 

@@ -1,5 +1,7 @@
 //! The result of applying a batch: replies for the proposers, effects for the nodes, and the messages that were
 //! finished.
+//!
+//! A message is *finished* when it leaves a subscription permanently. A *run* is consecutive messages of one topic.
 
 use crate::backup::ContentHash;
 use crate::config::settings::Deletion;
@@ -172,7 +174,7 @@ pub enum Effect {
         /// The reason to send to the consumer.
         refusal: OpError,
     },
-    /// Release the block of a log entry: no subscription and no retention needs its payloads any more.
+    /// Release the payloads of a log entry (its block): no subscription or topic needs them any more.
     DropBlock {
         /// The index of the log entry.
         index: u64,

@@ -15,7 +15,8 @@ pub struct Batch {
     /// The operations, in the order in which they are applied. If the entry is never committed, none of them is
     /// applied.
     pub ops: Vec<Envelope>,
-    /// The payloads of the operations: their fragments, concatenated in the order of `ops` (see [`crate::block`]).
+    /// The payloads of the operations: one fragment per publish, concatenated in the order of `ops` (see
+    /// [`crate::block`]).
     /// `apply` never decodes the block, because the operations contain the lengths and the routing data.
     pub block: Bytes,
 }
@@ -39,7 +40,7 @@ pub enum Origin {
         /// The sequence number in the session, from 1. It must be exactly one more than the last accepted number.
         sequence: u64,
     },
-    /// An operation without a sequence number: one that opens a session, or that the leader proposes itself (a tick,
-    /// the expiry of a node). Applying such an operation twice is harmless.
+    /// An operation without a sequence number: one that opens or closes a session, or that the leader proposes itself
+    /// (a tick, the expiry of a node). Applying such an operation twice is harmless.
     Leader,
 }

@@ -1,5 +1,9 @@
 //! Arguments of the operations that report what the leader has read from blocks: compaction, merging and backfill.
 //! `apply` never reads blocks itself.
+//!
+//! A topic's *block* refers to consecutive messages in one log entry. The *entry's block* is the payload section of the
+//! entry that carries the operation, and consists of *fragments* (see [`crate::block`]). A *run* is consecutive
+//! messages.
 
 use crate::message::options::MessageOptions;
 use quorate_types::{SubscriptionId, TopicId};

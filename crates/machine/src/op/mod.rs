@@ -2,6 +2,10 @@
 //!
 //! All durations are measured in log time. Variants are encoded by their position, so new variants must be added at the
 //! end.
+//!
+//! The *entry's block* is the payload section of the log entry, and consists of *fragments* (see [`crate::block`]). The
+//! *gateway* is the node that received the client's request. The *revision* of a namespace is a counter that orders its
+//! concurrent creations and deletions.
 
 pub(crate) mod applied;
 pub(crate) mod batch;
@@ -257,9 +261,9 @@ pub enum Op {
         /// The revision of the namespace that is to be deleted.
         revision: u64,
     },
-    /// Opens a shard because its namespace was created, or is to stay. The shard then accepts topics and subscriptions,
-    /// and refuses an [`Op::CloseShard`] with an earlier revision. Refused (`NAMESPACE_CHANGED`) if the shard was
-    /// closed at this revision or a later one.
+    /// Opens a shard because its namespace was created, or its deletion was cancelled. The shard then accepts topics
+    /// and subscriptions, and refuses an [`Op::CloseShard`] with an earlier revision. Refused (`NAMESPACE_CHANGED`) if
+    /// the shard was closed at this revision or a later one.
     OpenShard {
         /// The revision to which the namespace was raised.
         revision: u64,
@@ -480,7 +484,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// Whether the operation opens or closes a node or client session, and therefore has no sequence number.
+    /// Whether the operation opens or closes a node, client or producer session, and therefore has no sequence number.
     #[must_use]
     pub fn opens_or_closes_session(&self) -> bool {
         matches!(

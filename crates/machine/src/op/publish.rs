@@ -1,4 +1,7 @@
 //! Arguments of the publish and commit operations.
+//!
+//! The *block* is the payload section of the log entry, with one *fragment* per publish (see [`crate::block`]). The
+//! *gateway* is the node that received the client's request.
 
 use super::ConsumerToken;
 use super::publishes::{PublishView, Publishes, Runs};

@@ -1,8 +1,9 @@
 //! [`Publishes`]: a list of publishes to several topics, kept in encoded form.
 //!
-//! An operation for a thousand topics is buffered by the gateway, forwarded, written, hashed and sent to every replica,
-//! but its content is only needed where it is built and where it is applied. As a single byte string it costs one copy
-//! at each stage. As a thousand values with their own names and lists it would cost more than storing the messages.
+//! An operation for a thousand topics is buffered by the node that receives it, forwarded, written, hashed and sent to
+//! every replica, but its content is only needed where it is built and where it is applied. As a single byte string it
+//! costs one copy at each stage. As a thousand values with their own names and lists it would cost more than storing
+//! the messages.
 //!
 //! ```text
 //! publish = [topic length u8][flags u8][fragment length u32][largest message u32][length of runs u32][topic][runs]
@@ -10,6 +11,9 @@
 //! ```
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
 //! Flag 1 is `create_topic` and flag 2 is `mandatory`.
+//!
+//! A *run* is consecutive messages with the same subject and options. The payloads are not encoded here: those of each
+//! publish form one *fragment* of the log entry's block (see [`crate::block`]).
 
 use crate::message::options::MessageOptions;
 use crate::op::{Publish, PublishRun};
@@ -143,28 +147,28 @@ impl PublishesBuilder {
     /// Appends a publish. Its topic name and its subjects must be valid.
     pub fn push(&mut self, publish: &PublishView<'_>) {
         // The length of a valid name or subject fits in one byte, and a publish is far smaller than 4 GiB.
-        let byte = |text: &str| {
+        let length_byte = |text: &str| {
             debug_assert!(text.len() <= usize::from(u8::MAX), "name or subject is too long: {text}");
             u8::try_from(text.len()).unwrap_or(u8::MAX)
         };
         let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
         let bytes = &mut self.bytes;
-        bytes.put_u8(byte(publish.topic));
+        bytes.put_u8(length_byte(publish.topic));
         bytes.put_u8(create | if publish.mandatory { MANDATORY } else { 0 });
         bytes.put_u32_le(publish.fragment_bytes);
         bytes.put_u32_le(publish.message_bytes_max);
-        let length_at = bytes.len();
+        let length_position = bytes.len();
         bytes.put_u32_le(0);
         bytes.put_slice(publish.topic.as_bytes());
         let begin = bytes.len();
         for run in publish.runs {
-            bytes.put_u8(byte(run.subject));
+            bytes.put_u8(length_byte(run.subject));
             bytes.put_u32_le(run.count);
             bytes.put_slice(run.subject.as_bytes());
             run.options.append(bytes);
         }
         let length = u32::try_from(bytes.len() - begin).unwrap_or(u32::MAX);
-        bytes[length_at..][..size_of::<u32>()].copy_from_slice(&length.to_le_bytes());
+        bytes[length_position..][..size_of::<u32>()].copy_from_slice(&length.to_le_bytes());
         self.totals.add_to_totals(publish);
     }
 
@@ -177,11 +181,11 @@ impl PublishesBuilder {
 
 /// Decodes the next publish and advances `rest` past it. Returns `None` at the end, or if the bytes are malformed.
 fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
-    let ([topic, flags, numbers @ ..], after) = rest.split_first_chunk::<PUBLISH_HEADER_BYTES>()?;
+    let ([topic, flags, numbers @ ..], tail) = rest.split_first_chunk::<PUBLISH_HEADER_BYTES>()?;
     let [f0, f1, f2, f3, m0, m1, m2, m3, runs @ ..] = numbers;
-    let (topic, after) = after.split_at_checked(usize::from(*topic))?;
-    let (runs, after) = after.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
-    *rest = after;
+    let (topic, tail) = tail.split_at_checked(usize::from(*topic))?;
+    let (runs, tail) = tail.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
+    *rest = tail;
     Some(PublishView {
         topic: std::str::from_utf8(topic).ok()?,
         runs: Runs::Encoded(runs),
@@ -194,10 +198,10 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
 
 /// Decodes the next run into its subject, count and options, and advances `rest` past it.
 fn next_run<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], u32, MessageOptions)> {
-    let ([subject, count @ ..], after) = rest.split_first_chunk::<RUN_HEADER_BYTES>()?;
-    let (subject, mut after) = after.split_at_checked(usize::from(*subject))?;
-    let options = MessageOptions::decode(&mut after)?;
-    *rest = after;
+    let ([subject, count @ ..], tail) = rest.split_first_chunk::<RUN_HEADER_BYTES>()?;
+    let (subject, mut tail) = tail.split_at_checked(usize::from(*subject))?;
+    let options = MessageOptions::decode(&mut tail)?;
+    *rest = tail;
     Some((subject, u32::from_le_bytes(*count), options))
 }
 
@@ -205,7 +209,7 @@ impl TryFrom<Bytes> for Publishes {
     type Error = MalformedPublishes;
 
     fn try_from(bytes: Bytes) -> Result<Self, MalformedPublishes> {
-        let mut this = Self::default();
+        let mut totals = Self::default();
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             let publish = next_publish(&mut rest).ok_or(MalformedPublishes)?;
@@ -214,9 +218,9 @@ impl TryFrom<Bytes> for Publishes {
             if !runs.is_at_end() {
                 return Err(MalformedPublishes);
             }
-            this.add_to_totals(&publish);
+            totals.add_to_totals(&publish);
         }
-        Ok(Self { bytes, ..this })
+        Ok(Self { bytes, ..totals })
     }
 }
 

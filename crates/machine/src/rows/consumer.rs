@@ -6,6 +6,7 @@ use crate::shard::{Consumer, Holding};
 use quorate_types::{ConsumerId, NodeId, SubscriptionId};
 use serde::{Deserialize, Serialize};
 
+/// The stored fields of a [`Consumer`], which documents them.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ConsumerRow {
     node: NodeId,

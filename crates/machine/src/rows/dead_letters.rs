@@ -1,5 +1,5 @@
-//! One row per page of a subscription's dead letters. A page holds the runs that begin in a fixed range of dead-letter
-//! numbers.
+//! One row per page of a subscription's dead letters. Dead letters are numbered and stored in *runs* of consecutive
+//! numbers. A page holds the runs that begin in a fixed range of numbers.
 
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::shard::{DeadLetters, DeadRun};
@@ -11,9 +11,9 @@ pub(crate) const NUMBERS_PER_PAGE: u64 = 512;
 pub(crate) type Page = Vec<(u16, DeadRun)>;
 
 /// Encodes the page with this number; `None` if no run begins in it.
-pub(crate) fn encode(dead: &DeadLetters, page: u64) -> Option<Vec<u8>> {
+pub(crate) fn encode(dead_letters: &DeadLetters, page: u64) -> Option<Vec<u8>> {
     let first = page.checked_mul(NUMBERS_PER_PAGE)?;
-    let runs = dead.starting_in(first, first.saturating_add(NUMBERS_PER_PAGE - 1));
+    let runs = dead_letters.starting_in(first, first.saturating_add(NUMBERS_PER_PAGE - 1));
     let page: Page = runs.filter_map(|(n, run)| Some((u16::try_from(n - first).ok()?, *run))).collect();
     (!page.is_empty()).then(|| encode_row(&page))
 }
@@ -40,9 +40,9 @@ mod tests {
             dead_lettered_at: Millis::new(1 << 42),
             bytes: 1 << 40,
         };
-        let mut dead = DeadLetters::default();
-        dead.insert(NUMBERS_PER_PAGE + 3, dead_run);
-        assert_eq!(encode(&dead, 0), None);
-        assert_eq!(decode(&encode(&dead, 1).unwrap()), Ok(vec![(3, dead_run)]));
+        let mut dead_letters = DeadLetters::default();
+        dead_letters.insert(NUMBERS_PER_PAGE + 3, dead_run);
+        assert_eq!(encode(&dead_letters, 0), None);
+        assert_eq!(decode(&encode(&dead_letters, 1).unwrap()), Ok(vec![(3, dead_run)]));
     }
 }

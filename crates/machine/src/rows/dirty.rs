@@ -1,4 +1,4 @@
-//! The set of rows that have changed since the last checkpoint took them.
+//! The set of rows (key-value records of the state) that have changed since the last checkpoint.
 
 use crate::rows::RowKey;
 use quorate_types::TopicId;
@@ -21,16 +21,16 @@ pub(crate) struct DirtyRows {
 
 impl DirtyRows {
     pub(crate) fn insert(&mut self, key: RowKey) {
-        let new = match key {
+        let is_new = match key {
             RowKey::Topic(id) => {
                 let word = self.topics.entry(id.get() / TOPICS_PER_WORD).or_default();
-                let before = *word;
+                let old_word = *word;
                 *word |= 1 << (id.get() % TOPICS_PER_WORD);
-                *word != before
+                *word != old_word
             }
             key => self.others.insert(key),
         };
-        self.len += usize::from(new);
+        self.len += usize::from(is_new);
     }
 
     pub(crate) fn len(&self) -> usize {

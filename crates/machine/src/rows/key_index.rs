@@ -9,11 +9,11 @@ use crate::shard::{KeyIndex, LatestEntry};
 pub(crate) const OFFSETS_PER_PAGE: u64 = 1_024;
 
 /// Encodes the page with this number; `None` if it is empty.
-pub(crate) fn encode(newest: &KeyIndex, page: u64) -> Option<Vec<u8>> {
+pub(crate) fn encode(index: &KeyIndex, page: u64) -> Option<Vec<u8>> {
     let begin = page.checked_mul(OFFSETS_PER_PAGE)?;
-    let row: Vec<(u16, LatestEntry)> = newest
+    let row: Vec<(u16, LatestEntry)> = index
         .range(begin, begin.saturating_add(OFFSETS_PER_PAGE))
-        .filter_map(|(offset, of)| Some((u16::try_from(offset - begin).ok()?, of)))
+        .filter_map(|(offset, entry)| Some((u16::try_from(offset - begin).ok()?, entry)))
         .collect();
     (!row.is_empty()).then(|| encode_row(&row))
 }
@@ -30,20 +30,20 @@ mod tests {
 
     #[test]
     fn full_page_survives_the_round_trip_and_fits_in_a_row() {
-        let mut newest = KeyIndex::default();
+        let mut index = KeyIndex::default();
         let of = |offset: u64| LatestEntry {
             key: KeyHash::of(&offset.to_le_bytes()),
             tombstone: offset.is_multiple_of(3),
         };
         for offset in OFFSETS_PER_PAGE - 1..3 * OFFSETS_PER_PAGE {
-            newest.insert(offset, of(offset));
+            index.insert(offset, of(offset));
         }
-        let first = decode(&encode(&newest, 0).unwrap()).unwrap();
+        let first = decode(&encode(&index, 0).unwrap()).unwrap();
         assert_eq!(first, [(1_023, of(OFFSETS_PER_PAGE - 1))]);
-        let bytes = encode(&newest, 1).unwrap();
+        let bytes = encode(&index, 1).unwrap();
         assert!(bytes.len() <= 64 << 10);
         let second = decode(&bytes).unwrap();
         assert_eq!((second.len(), second[5]), (1_024, (5, of(OFFSETS_PER_PAGE + 5))));
-        assert_eq!(encode(&newest, 3), None);
+        assert_eq!(encode(&index, 3), None);
     }
 }

@@ -1,5 +1,5 @@
-//! One row per mark. Marks are not part of the subscription's row, because it may have a hundred, each with offsets for
-//! a thousand topics.
+//! One row per mark: a named set of offsets to which a subscription can seek. Marks are not part of the subscription's
+//! row, because it may have a hundred, each with offsets for a thousand topics.
 
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::shard::Mark;

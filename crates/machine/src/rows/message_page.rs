@@ -1,5 +1,5 @@
-//! One row per page of a subscription's unsettled messages. A page holds the ready, leased and delayed runs that begin
-//! in a fixed range of positions.
+//! One row per page of a subscription's unsettled messages. A *run* is consecutive messages in the same state. A page
+//! holds the ready, leased and delayed runs that begin in a fixed range of positions.
 
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::shard::{DelayedRun, Lease, ReadyRun, Subscription};

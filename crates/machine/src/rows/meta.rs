@@ -11,10 +11,12 @@ pub(crate) struct Meta {
     pub(crate) hash: u64,
     /// The version of the state machine.
     pub(crate) version: u32,
+    /// The last session id that was assigned. The other `last_` fields are the same for their kinds of id.
     pub(crate) last_session: u64,
     pub(crate) last_topic: u64,
     pub(crate) last_subscription: u64,
     pub(crate) last_binding: u64,
+    /// The position at which a new subscription starts: above all positions of deleted subscriptions.
     pub(crate) first_position: u64,
     pub(crate) last_namespace: u64,
     pub(crate) last_group: u64,

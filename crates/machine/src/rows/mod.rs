@@ -82,11 +82,12 @@ pub(crate) enum RowKey {
     Topic(TopicId),
     /// A binding, by its number.
     Binding(TopicId, SubscriptionId, u64),
-    /// A block of a topic, by its first offset.
+    /// A [`Block`] of a topic, which locates consecutive messages in the log, by its first offset.
     Block(TopicId, u64),
     /// A subscription without its messages.
     Subscription(SubscriptionId),
-    /// The ready, leased and delayed runs of a subscription that begin in one range of positions.
+    /// The ready, leased and delayed runs (consecutive messages) of a subscription that begin in one range of
+    /// positions.
     MessagePage(SubscriptionId, u64),
     /// A consumer.
     Consumer(ConsumerId),
@@ -132,7 +133,8 @@ pub(crate) enum RowKey {
     Drain,
     /// Fenced producer sessions that are no longer the previous session of a producer. Absent if there are none.
     FencedProducers,
-    /// The offset of the first message that superseded a message of a block, by the block's first offset.
+    /// In a compacted topic, the offset of the first newer message that replaced a message of a block, by the block's
+    /// first offset.
     Superseded(TopicId, u64),
     /// A page of the dead letters of a subscription.
     DeadLetters(SubscriptionId, u64),

@@ -8,6 +8,7 @@ use crate::shard::{DeadLetters, Subscription};
 use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName};
 use serde::{Deserialize, Serialize};
 
+/// The stored fields of a [`Subscription`], which documents them.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SubscriptionRow {
     name: SubscriptionName,
@@ -20,8 +21,8 @@ pub(crate) struct SubscriptionRow {
     leases_revoked: bool,
     last_rewind_position: u64,
     next_dead_letter: u64,
-    served: Option<ConsumerId>,
-    attached: u64,
+    last_served: Option<ConsumerId>,
+    attach_count: u64,
 }
 
 pub(crate) fn encode(subscription: &Subscription) -> Vec<u8> {
@@ -36,8 +37,8 @@ pub(crate) fn encode(subscription: &Subscription) -> Vec<u8> {
         leases_revoked: subscription.leases_revoked,
         last_rewind_position: subscription.last_rewind_position,
         next_dead_letter: subscription.dead_letters.next_number,
-        served: subscription.last_served,
-        attached: subscription.attach_count,
+        last_served: subscription.last_served,
+        attach_count: subscription.attach_count,
     })
 }
 
@@ -49,9 +50,9 @@ fn without_derived_counts(counters: MessageCounters) -> MessageCounters {
 pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, DecodeError> {
     let row: SubscriptionRow = decode_row(bytes)?;
     let MessageCounters { routed, redelivered, .. } = row.counters;
-    let backlog = [row.next_position, row.last_rewind_position, row.backlog_bytes, row.next_dead_letter];
-    check_counters(&backlog)?;
-    check_counters(&[row.attached, routed, redelivered])?;
+    let numbers = [row.next_position, row.last_rewind_position, row.backlog_bytes, row.next_dead_letter];
+    check_counters(&numbers)?;
+    check_counters(&[row.attach_count, routed, redelivered])?;
     Ok(Subscription {
         counters: without_derived_counts(row.counters),
         backlog_bytes: row.backlog_bytes,
@@ -61,8 +62,8 @@ pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, D
         leases_revoked: row.leases_revoked,
         last_rewind_position: row.last_rewind_position,
         dead_letters: DeadLetters::with_next_number(row.next_dead_letter),
-        last_served: row.served,
-        attach_count: row.attached,
+        last_served: row.last_served,
+        attach_count: row.attach_count,
         ..Subscription::new(id, row.name, row.config)
     })
 }

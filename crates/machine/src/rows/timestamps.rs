@@ -1,5 +1,6 @@
-//! One row per merged block, with the timestamps of its messages. It is separate from the block's row because most
-//! blocks are not merged.
+//! One row per merged block, with the timestamps of its messages. A merged block holds consecutive messages of a topic
+//! that were first stored by several log entries, and so at different times. The row is separate from the block's row
+//! because most blocks are not merged.
 
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::shard::Timestamps;

@@ -1,4 +1,4 @@
-//! One row per topic. Its blocks and bindings have rows of their own.
+//! One row per topic. Its blocks (the locations of its messages in the log) and bindings have rows of their own.
 
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::TopicConfig;
@@ -6,12 +6,13 @@ use crate::shard::{MessageIds, SweepCursor, Topic};
 use quorate_types::{TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
+/// The stored fields of a [`Topic`], which documents them.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TopicRow {
     name: TopicName,
     config: TopicConfig,
     next_offset: u64,
-    appended: u64,
+    appended_bytes: u64,
     unrouted: u64,
     sweep: Option<SweepCursor>,
     /// The number of the next message id, and the lowest number that is still valid.
@@ -23,7 +24,7 @@ pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
         name: topic.name.clone(),
         config: topic.config.clone(),
         next_offset: topic.next_offset,
-        appended: topic.appended_bytes,
+        appended_bytes: topic.appended_bytes,
         unrouted: topic.unrouted,
         sweep: topic.sweep,
         message_ids: topic.message_ids.numbers(),
@@ -33,10 +34,10 @@ pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
 pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
     let row: TopicRow = decode_row(bytes)?;
     let (next_id, first_id) = row.message_ids;
-    check_counters(&[row.next_offset, row.appended, row.unrouted, next_id, first_id])?;
+    check_counters(&[row.next_offset, row.appended_bytes, row.unrouted, next_id, first_id])?;
     Ok(Topic {
         next_offset: row.next_offset,
-        appended_bytes: row.appended,
+        appended_bytes: row.appended_bytes,
         unrouted: row.unrouted,
         sweep: row.sweep,
         message_ids: MessageIds::with_numbers(row.message_ids),

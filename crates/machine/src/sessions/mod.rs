@@ -137,15 +137,12 @@ impl Sessions {
         now: Millis,
         dirty: &mut DirtyRows,
     ) -> SessionId {
-        let before = self.take(former);
+        let old = self.take(former);
         dirty.insert(RowKey::Session(former));
-        self.record_fenced(before.as_ref(), dirty);
+        self.record_fenced(old.as_ref(), dirty);
         let id = self.open(kind, now, dirty);
-        if let Some((before, session)) = before.and_then(|before| Some((before, self.take(id)?))) {
-            self.insert(
-                id,
-                Session { last_sequence: before.last_sequence, replies: before.replies, ..session },
-            );
+        if let Some((old, session)) = old.and_then(|old| Some((old, self.take(id)?))) {
+            self.insert(id, Session { last_sequence: old.last_sequence, replies: old.replies, ..session });
         }
         id
     }
@@ -264,9 +261,9 @@ impl Sessions {
     /// Caches the reply to the operation that was admitted, and advances the session's sequence number. Does nothing if
     /// the operation ended its own session.
     ///
-    /// An owner may use as much of [`Limits::reply_cache_bytes_max`] as remains free, so a single owner can use half. Beyond
-    /// that, each of its sessions is limited to a small share. Node sessions carry the operations of all users and are
-    /// exempt.
+    /// An owner (a user or an address) may use as much of [`Limits::reply_cache_bytes_max`] as remains free, so a
+    /// single owner can use half. Beyond that, each of its sessions is limited to a small share. Node sessions carry
+    /// the operations of all users and are exempt.
     pub(crate) fn record_reply(
         &mut self,
         id: SessionId,
@@ -278,7 +275,7 @@ impl Sessions {
         let Some(session) = self.open.get_mut(&id) else { return };
         let usage = session.owner().and_then(|owner| self.owners.get_mut(&owner));
         let budget = limits.reply_cache_bytes_max as usize;
-        let share = match &usage {
+        let share_bytes = match &usage {
             // The shares of the maximum number of sessions add up to the budget, so the total stays within twice the
             // budget.
             Some(usage) if usage.reply_bytes + self.reply_bytes > budget => {
@@ -289,13 +286,18 @@ impl Sessions {
         session.last_sequence = session.last_sequence.saturating_add(1);
         session.last_active = now;
         dirty.insert(RowKey::Session(id));
-        let (pages, before) = (session.reply_rows_id(id), session.replies.bytes());
-        session.replies.push(session.last_sequence, reply, (limits.reply_cache_entries_max, share), |page| {
-            dirty.insert(RowKey::ReplyPage(pages, page));
-        });
+        let (rows_id, old_bytes) = (session.reply_rows_id(id), session.replies.bytes());
+        session.replies.push(
+            session.last_sequence,
+            reply,
+            (limits.reply_cache_entries_max, share_bytes),
+            |page| {
+                dirty.insert(RowKey::ReplyPage(rows_id, page));
+            },
+        );
         if let Some(usage) = usage {
-            usage.reply_bytes = usage.reply_bytes - before + session.replies.bytes();
-            self.reply_bytes = self.reply_bytes - before + session.replies.bytes();
+            usage.reply_bytes = usage.reply_bytes - old_bytes + session.replies.bytes();
+            self.reply_bytes = self.reply_bytes - old_bytes + session.replies.bytes();
         }
         self.expiries.set(id, session.expires_at());
     }
@@ -328,15 +330,16 @@ impl Sessions {
     /// Producer sessions that contradict the indexes: they are missing from an index, are indexed but not open, or are
     /// open but recorded as expired or fenced.
     pub(crate) fn inconsistent_producers(&self) -> impl Iterator<Item = SessionId> {
-        let named = self.open.iter().filter_map(|(id, session)| Some((*id, session.producer()?)));
-        let lost = named.filter(|&(id, producer)| !self.producers.is_indexed(id, producer)).map(|(id, _)| id);
-        let known = self.producers.sessions().chain(self.producers.expired().iter().copied());
-        let wrong = known.filter(|id| {
+        let producers = self.open.iter().filter_map(|(id, session)| Some((*id, session.producer()?)));
+        let unindexed =
+            producers.filter(|&(id, producer)| !self.producers.is_indexed(id, producer)).map(|(id, _)| id);
+        let recorded = self.producers.sessions().chain(self.producers.expired().iter().copied());
+        let mismatched = recorded.filter(|id| {
             let is_open = self.open.get(id).is_some_and(|session| session.producer().is_some());
             is_open == self.producers.expired().contains(id)
         });
-        let open = self.producers.fenced().keys().copied().filter(|id| self.open.contains_key(id));
-        lost.chain(wrong).chain(open)
+        let fenced_but_open = self.producers.fenced().keys().copied().filter(|id| self.open.contains_key(id));
+        unindexed.chain(mismatched).chain(fenced_but_open)
     }
 
     /// The sessions of all nodes, ordered by node id.

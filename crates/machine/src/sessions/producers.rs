@@ -2,6 +2,8 @@
 //!
 //! Reopening a producer creates a new session and *fences* the previous one, whose operations are refused from then on.
 //! A producer *expires* when it is idle for its timeout or is deleted.
+//!
+//! Fields that are marked "Derived" are not stored; loading rebuilds them.
 
 use crate::message::options::KeyHash;
 use crate::op::ProducerInstance;
@@ -100,8 +102,9 @@ impl Producers {
 
     /// Whether all indexes map the producer to session `id`.
     pub(crate) fn is_indexed(&self, id: SessionId, producer: &Producer) -> bool {
-        let former = producer.previous.is_none_or(|(former, _)| self.by_previous_session(former) == Some(id));
-        former
+        let is_previous_indexed =
+            producer.previous.is_none_or(|(former, _)| self.by_previous_session(former) == Some(id));
+        is_previous_indexed
             && self.by_name(&producer.name) == Some(id)
             && self.by_first_session(producer.first_session) == Some(id)
     }

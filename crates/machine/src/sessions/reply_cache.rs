@@ -1,6 +1,7 @@
 //! The reply cache of a session, from which a retry receives the original result.
 //!
-//! Replies are stored in encoded form, about 15 bytes each. They are grouped into pages, and each page is one row.
+//! Replies are stored in encoded form, about 15 bytes each. They are grouped into pages, and each page is one row. The
+//! *window* is the number of most recent operations whose replies a retry can still receive.
 
 use crate::codec;
 use crate::op::applied::{Answer, Reply};
@@ -66,7 +67,7 @@ impl ReplyPage {
 pub(crate) struct ReplyCache {
     /// Pages by the sequence number of their first reply.
     pages: BTreeMap<u64, ReplyPage>,
-    /// Total size of all pages. Derived.
+    /// Total size of all pages, in bytes. Not stored, but computed from `pages`.
     bytes: usize,
 }
 
@@ -74,8 +75,8 @@ impl ReplyCache {
     /// Inserts a page that was loaded from its row.
     pub(crate) fn insert(&mut self, first: u64, page: ReplyPage) {
         self.bytes += page.bytes.len();
-        if let Some(before) = self.pages.insert(first, page) {
-            self.bytes -= before.bytes.len();
+        if let Some(replaced) = self.pages.insert(first, page) {
+            self.bytes -= replaced.bytes.len();
         }
     }
 
@@ -92,23 +93,24 @@ impl ReplyCache {
     /// Caches the reply to operation `sequence`, which must be the session's next operation, and evicts old pages.
     ///
     /// A page is evicted when all its replies are outside the window of the last `window` operations, or when the cache
-    /// is too large. `share` is a hard limit in bytes, which can evict even the new reply. `touch` is called with the
-    /// key of every page that changed or was evicted.
+    /// is too large. `share_bytes` is a hard limit, which can evict even the new reply. `touch` is called with the key
+    /// of every page that changed or was evicted.
     pub(crate) fn push(
         &mut self,
         sequence: u64,
-        new: EncodedReply<'_>,
-        (window, share): (u32, usize),
+        encoded: EncodedReply<'_>,
+        (window, share_bytes): (u32, usize),
         mut touch: impl FnMut(u64),
     ) {
-        let open = self.pages.last_key_value().filter(|(_, page)| !page.is_full()).map(|(first, _)| *first);
-        let first = open.unwrap_or(sequence);
+        let open_page =
+            self.pages.last_key_value().filter(|(_, page)| !page.is_full()).map(|(first, _)| *first);
+        let first = open_page.unwrap_or(sequence);
         let page = self.pages.entry(first).or_default();
-        let before = page.bytes.len();
-        page.push(new.bytes);
-        self.bytes += page.bytes.len() - before;
+        let old_len = page.bytes.len();
+        page.push(encoded.bytes);
+        self.bytes += page.bytes.len() - old_len;
         touch(first);
-        let bytes_max = match new.reply {
+        let bytes_max = match encoded.reply {
             Ok(Answer::Published { .. } | Answer::PublishedEach { .. } | Answer::Committed { .. }) => {
                 PUBLISHED_BYTES_MAX
             }
@@ -118,7 +120,7 @@ impl ReplyCache {
             let last_in_page = oldest.key() + u64::from(oldest.get().count) - 1;
             let in_window = last_in_page.saturating_add(u64::from(window)) > sequence;
             let is_open = *oldest.key() == first;
-            if in_window && self.bytes <= share && (self.bytes <= bytes_max || is_open) {
+            if in_window && self.bytes <= share_bytes && (self.bytes <= bytes_max || is_open) {
                 return;
             }
             touch(*oldest.key());

@@ -31,19 +31,20 @@ impl Shard {
     /// A backlog is also reported while ticks are still evicting what exceeded the eviction budget of an entry.
     #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
-        let mut found = Vec::new();
+        let mut violations = Vec::new();
         // A restore loads the counters before the messages that they count.
         if self.is_restoring() {
-            return found;
+            return violations;
         }
         let (topics, subscriptions) = (self.topics.len(), self.subscriptions.len());
         if self.is_closed() && topics + subscriptions > 0 {
             let problem =
                 format!("the shard is closed but has {topics} topics and {subscriptions} subscriptions");
-            found.push(Violation(problem));
+            violations.push(Violation(problem));
         }
         for subscription in self.subscriptions.values() {
-            let mut report = |problem: &str| found.push(Violation::in_subscription(subscription, problem));
+            let mut report =
+                |problem: &str| violations.push(Violation::in_subscription(subscription, problem));
             if !subscription.counters.is_conserved() {
                 report(&format!("message counters do not add up: {:?}", subscription.counters));
             }
@@ -55,7 +56,7 @@ impl Shard {
                 report(&format!("backlog of {messages} messages and {bytes} bytes exceeds its limit"));
             }
         }
-        found
+        violations
     }
 
     /// Checks all invariants at log time `now` by walking the whole state. Intended for tests and diagnostics.
@@ -64,9 +65,10 @@ impl Shard {
         if self.is_restoring() {
             return Vec::new();
         }
-        let mut found = self.violations();
+        let mut violations = self.violations();
         for subscription in self.subscriptions.values() {
-            let mut report = |problem: &str| found.push(Violation::in_subscription(subscription, problem));
+            let mut report =
+                |problem: &str| violations.push(Violation::in_subscription(subscription, problem));
             check_runs(subscription, &mut report);
             check_indexes(subscription, &mut report);
             self.check_consumers(subscription, &mut report);
@@ -80,7 +82,9 @@ impl Shard {
             }
         }
         for topic in self.topics.values() {
-            self.check_topic(topic, &mut |problem| found.push(Violation::in_topic(&topic.name, problem)));
+            self.check_topic(topic, &mut |problem| {
+                violations.push(Violation::in_topic(&topic.name, problem))
+            });
         }
         for (topic, problem) in [
             (self.missing_alternate(), "its alternate topic does not exist"),
@@ -90,10 +94,10 @@ impl Shard {
             ),
             (self.find_invalid_forwarding(), "forwards messages in a loop or to a topic that does not exist"),
         ] {
-            found.extend(topic.map(|topic| Violation::in_topic(topic, problem)));
+            violations.extend(topic.map(|topic| Violation::in_topic(topic, problem)));
         }
-        self.check_derived_state(&mut |problem| found.push(Violation(problem.to_owned())));
-        found
+        self.check_derived_state(&mut |problem| violations.push(Violation(problem.to_owned())));
+        violations
     }
 
     fn check_consumers(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
@@ -103,15 +107,16 @@ impl Shard {
             *holders.entry(lease.consumer).or_default() += lease.count;
         }
         for (consumer, held) in holders {
-            let known = self.consumers.get(&consumer).filter(|c| c.subscription == subscription.id);
-            if known.map(|c| c.outstanding) != Some(held) && !(subscription.deleting && known.is_none()) {
+            let attached = self.consumers.get(&consumer).filter(|c| c.subscription == subscription.id);
+            if attached.map(|c| c.outstanding) != Some(held) && !(subscription.deleting && attached.is_none())
+            {
                 report(&format!(
                     "consumer {consumer} holds {held} messages, which differs from its recorded count"
                 ));
             }
         }
-        let own = self.consumers.values().filter(|c| c.subscription == subscription.id);
-        let identified: Vec<_> = own.filter_map(|c| c.identity.map(|i| (i.token, c.id))).collect();
+        let consumers = self.consumers.values().filter(|c| c.subscription == subscription.id);
+        let identified: Vec<_> = consumers.filter_map(|c| c.identity.map(|i| (i.token, c.id))).collect();
         if identified.len() != subscription.identities.len()
             || identified.iter().any(|(token, id)| subscription.identities.get(token) != Some(id))
         {
@@ -130,10 +135,10 @@ impl Shard {
         if !subscription.config.kind.has_single_active_consumer() || subscription.deleting {
             return false;
         }
-        let exclusive = subscription.config.kind == SubscriptionKind::Exclusive;
+        let is_exclusive = subscription.config.kind == SubscriptionKind::Exclusive;
         let holder = subscription.leases.first_key_value().and_then(|(_, l)| self.consumers.get(&l.consumer));
-        let all = holder.is_none_or(|c| c.outstanding == subscription.counters.leased);
-        !all || (exclusive && subscription.consumers.len() > 1)
+        let holds_all = holder.is_none_or(|c| c.outstanding == subscription.counters.leased);
+        !holds_all || (is_exclusive && subscription.consumers.len() > 1)
     }
 
     fn check_backlog_bytes(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
@@ -151,8 +156,9 @@ impl Shard {
 
     fn check_topic(&self, topic: &Topic, report: &mut impl FnMut(&str)) {
         for (&offset, block) in &topic.blocks {
-            let times = block.timestamps.as_ref();
-            if times.is_some_and(|t| !t.matches_block(block.count, block.timestamp) || block.newest_count > 0)
+            let timestamps = block.timestamps.as_ref();
+            if timestamps
+                .is_some_and(|t| !t.matches_block(block.count, block.timestamp) || block.newest_count > 0)
             {
                 report(&format!("the timestamps of the block at offset {offset} do not match its messages"));
             }
@@ -214,6 +220,8 @@ impl Shard {
         }
     }
 
+    /// Counts the unsettled messages and dead letters among `count` offsets from `first` on, once for each
+    /// subscription.
     fn count_unsettled(&self, topic: &Topic, first: u64, count: u64) -> u64 {
         let end = first + count;
         let overlap = |offset: u64, count: u64| end.min(offset + count).saturating_sub(offset.max(first));
@@ -233,18 +241,18 @@ impl Shard {
 
 /// Whether the newest message of each key is retained, and the counts in the blocks and the topic match the key index.
 fn key_index_is_consistent(topic: &Topic) -> bool {
-    let counted = |(first, block): (&u64, &Block)| {
+    let count_matches = |(first, block): (&u64, &Block)| {
         topic.key_index.range(*first, first + u64::from(block.count)).count() as u64
             == u64::from(block.newest_count)
     };
-    let (needed, bytes) = topic
+    let (key_count, bytes) = topic
         .blocks
         .values()
         .fold((0, 0), |(n, bytes), block| (n + u64::from(block.newest_count), bytes + block.newest_bytes()));
     let settled = topic.blocks.iter().filter(|(_, block)| block.unsettled == 0 && block.newest_count == 0);
     topic.key_index.is_consistent()
-        && topic.blocks.iter().all(counted)
-        && (needed, bytes) == (topic.key_index.count(), topic.newest_bytes)
+        && topic.blocks.iter().all(count_matches)
+        && (key_count, bytes) == (topic.key_index.count(), topic.newest_bytes)
         && settled.map(|(first, _)| *first).collect::<BTreeSet<_>>() == topic.settled_blocks
         && topic.superseded.blocks().all(|first| topic.blocks.contains_key(&first))
 }
@@ -252,25 +260,26 @@ fn key_index_is_consistent(topic: &Topic) -> bool {
 /// Checks that the subscription's indexes equal those rebuilt from its runs, leases and dead letters.
 fn check_indexes(subscription: &Subscription, report: &mut impl FnMut(&str)) {
     let Subscription { id, name, config, .. } = subscription;
-    let mut fresh = Subscription::new(*id, name.clone(), config.clone());
-    subscription.ready.iter().for_each(|(position, run)| fresh.insert_run(*position, *run));
-    subscription.leases.iter().for_each(|(position, lease)| fresh.insert_lease(*position, *lease));
-    subscription.delayed.iter().for_each(|(position, delayed)| fresh.insert_delayed(*position, *delayed));
-    fresh.dead_letters = DeadLetters::with_next_number(subscription.dead_letters.next_number);
+    let mut rebuilt = Subscription::new(*id, name.clone(), config.clone());
+    subscription.ready.iter().for_each(|(position, run)| rebuilt.insert_run(*position, *run));
+    subscription.leases.iter().for_each(|(position, lease)| rebuilt.insert_lease(*position, *lease));
+    subscription.delayed.iter().for_each(|(position, delayed)| rebuilt.insert_delayed(*position, *delayed));
+    rebuilt.dead_letters = DeadLetters::with_next_number(subscription.dead_letters.next_number);
     subscription
         .dead_letters
         .runs()
-        .for_each(|(number, dead_run)| fresh.dead_letters.insert(number, *dead_run));
+        .for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, *dead_run));
     let derived = |s: &Subscription| {
         let queue = (s.by_priority.clone(), s.backing_off.clone(), s.keys.clone());
         let times = (s.expiry_times.clone(), s.lease_deadlines.clone(), s.delay_times.clone());
         (queue, times, s.scheduled.clone(), s.dead_letters.clone())
     };
-    if derived(subscription) != derived(&fresh) {
+    if derived(subscription) != derived(&rebuilt) {
         report("an index does not match its messages");
     }
 }
 
+/// Checks that the runs add up to the counters, do not overlap, and end no later than the next position.
 fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
     let ready: u64 = subscription.ready.values().map(|r| r.count).sum();
     let leased: u64 = subscription.leases.values().map(|l| l.count).sum();

@@ -29,11 +29,11 @@ pub(crate) struct Context<'a> {
     pub(crate) replies: Vec<u8>,
     /// Messages that left subscriptions permanently. Consecutive messages with the same outcome are joined.
     pub(crate) finished: Vec<FinishedRun>,
-    /// Subscriptions that changed. At the end of the entry they grant their ready messages.
+    /// Subscriptions that changed. At the end of the entry their ready messages are leased to consumers.
     pub(crate) changed_subscriptions: BTreeSet<SubscriptionId>,
     /// Topics that changed. At the end of the entry retention is applied to them.
     pub(crate) changed_topics: BTreeSet<TopicId>,
-    /// Topic, first offset and log index of blocks whose entry in the compaction index may need an update.
+    /// Topic, first offset and log index of blocks whose record in the compaction index may need an update.
     pub(crate) compaction_updates: BTreeSet<(TopicId, u64, u64)>,
     /// Indexes of older log entries that gained a block.
     pub(crate) entries_with_new_blocks: BTreeSet<u64>,
@@ -48,13 +48,14 @@ pub(crate) struct Context<'a> {
     overflow_budget: u32,
     /// Blocks that this entry may still evict from full backlogs: as much work as one operation may cause.
     eviction_budget: u32,
-    /// Runs that this entry may still visit to compute marks. Topics that are not found in time get an earlier offset.
+    /// Runs that this entry may still visit to compute marks. When it runs out, a mark gets the oldest retained offset
+    /// of each remaining topic.
     mark_budget: u32,
     /// Steps of work that the operations of this entry have taken ([`Limits::steps_max`]).
     steps: u64,
     /// The value of `steps` when the current operation began.
     steps_before: u64,
-    /// Runs granted by this entry to each consumer, in the order of the grants.
+    /// Runs that this entry has leased (*granted*) to each consumer, in the order of the grants.
     deliveries: BTreeMap<ConsumerId, (NodeId, Vec<LeaseRun>)>,
 }
 
@@ -87,15 +88,18 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// Marks a row as changed, so that the next checkpoint writes it.
     pub(crate) fn touch(&mut self, key: RowKey) {
         self.dirty.insert(key);
     }
 
+    /// Marks a subscription's row as changed, and has the subscription processed at the end of the entry.
     pub(crate) fn touch_subscription(&mut self, id: SubscriptionId) {
         self.dirty.insert(RowKey::Subscription(id));
         self.changed_subscriptions.insert(id);
     }
 
+    /// Marks a topic's row as changed, and has the topic processed at the end of the entry.
     pub(crate) fn touch_topic(&mut self, id: TopicId) {
         self.dirty.insert(RowKey::Topic(id));
         self.changed_topics.insert(id);

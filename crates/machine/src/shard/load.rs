@@ -1,5 +1,6 @@
 //! Converts a shard to rows and loads it from rows. A *row* is a key-value record of state; the encodings are in
-//! [`crate::rows`].
+//! [`crate::rows`]. Large collections are split into *pages*: rows that each cover a fixed range of positions, offsets
+//! or numbers.
 
 use super::timers::TimerTask;
 use super::{Binding, Block, Closing, Consumer, Shard, Subscription};
@@ -19,12 +20,12 @@ impl Shard {
             RowKey::Topic(id) => topic(id).map(rows::topic::encode),
             RowKey::Binding(t, s, number) => {
                 let selectors = topic(t)?.bindings.get(&s)?;
-                let found = selectors.iter().find(|(_, binding)| binding.number == number);
-                found.map(|(selector, binding)| rows::binding::encode(selector, binding.from))
+                let entry = selectors.iter().find(|(_, binding)| binding.number == number);
+                entry.map(|(selector, binding)| rows::binding::encode(selector, binding.from))
             }
             RowKey::TopicBinding(from, to, number) => {
-                let found = topic(from)?.topic_bindings.get(&to)?.iter().find(|(_, n)| **n == number);
-                found.map(|(filter, _)| encode_row(filter))
+                let entry = topic(from)?.topic_bindings.get(&to)?.iter().find(|(_, n)| **n == number);
+                entry.map(|(filter, _)| encode_row(filter))
             }
             RowKey::Block(id, first) => topic(id)?.blocks.get(&first).map(encode_row),
             RowKey::Timestamps(id, first) => {
@@ -165,10 +166,10 @@ impl Shard {
         match key {
             RowKey::Block(topic, first) => self.load_block(key, (topic, first), rows::decode(key, bytes)?),
             RowKey::Timestamps(topic, first) => {
-                let times = rows::timestamps::decode(bytes).map_err(invalid_row)?;
+                let timestamps = rows::timestamps::decode(bytes).map_err(invalid_row)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(|| LoadError::dangling(key))?;
                 let block = topic.blocks.get_mut(&first).ok_or_else(|| LoadError::dangling(key))?;
-                if block.set_timestamps(times) { Ok(()) } else { Err(LoadError::contradiction(key)) }
+                if block.set_timestamps(timestamps) { Ok(()) } else { Err(LoadError::contradiction(key)) }
             }
             RowKey::Superseded(topic, first) => {
                 let since = rows::superseded::decode(bytes).map_err(invalid_row)?;
@@ -192,12 +193,13 @@ impl Shard {
         block: Block,
     ) -> Result<(), LoadError> {
         let topic = self.topics.get_mut(&topic).ok_or_else(|| LoadError::dangling(key))?;
-        let before =
+        let previous_end =
             topic.blocks.range(..=first).next_back().map_or(0, |(first, b)| first + u64::from(b.count));
-        let after = topic.blocks.range(first..).next().map_or(topic.next_offset, |(first, _)| *first);
-        let end = first.checked_add(u64::from(block.count)).filter(|end| *end <= after);
-        let known = topic.blocks.contains_key(&first);
-        if known || first < before || end.is_none() || block.bytes_before > topic.appended_bytes {
+        let next_start = topic.blocks.range(first..).next().map_or(topic.next_offset, |(first, _)| *first);
+        let end = first.checked_add(u64::from(block.count)).filter(|end| *end <= next_start);
+        let is_duplicate = topic.blocks.contains_key(&first);
+        if is_duplicate || first < previous_end || end.is_none() || block.bytes_before > topic.appended_bytes
+        {
             return Err(LoadError::contradiction(key));
         }
         topic.bytes += u64::from(block.bytes);
@@ -214,13 +216,13 @@ impl Shard {
         let invalid_row = |source| LoadError::value(key, source);
         let (RowKey::KeyIndex(id, page) | RowKey::MessageIds(id, page)) = key else { return Ok(()) };
         let topic = self.topics.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
-        let fits = match key {
+        let is_valid = match key {
             RowKey::KeyIndex(..) => {
                 topic.load_key_index_page(page, rows::key_index::decode(bytes).map_err(invalid_row)?)
             }
             _ => topic.message_ids.load(page, rows::message_ids::decode(bytes).map_err(invalid_row)?),
         };
-        if fits { Ok(()) } else { Err(LoadError::contradiction(key)) }
+        if is_valid { Ok(()) } else { Err(LoadError::contradiction(key)) }
     }
 
     fn load_message_page(
@@ -341,6 +343,7 @@ impl Shard {
         Ok(())
     }
 
+    /// Records in each subscription which topics are bound to it, and by how many bindings.
     fn link_bindings(&mut self) -> Result<(), LoadError> {
         for topic in self.topics.values() {
             if let Some(id) = topic.missing_cursor() {
@@ -359,10 +362,11 @@ impl Shard {
 
     /// Checks that no topic forwards in a loop or to a topic that does not exist.
     fn check_forwarding_targets(&self) -> Result<(), LoadError> {
-        let wrong = self.missing_alternate().or_else(|| self.find_invalid_forwarding());
-        wrong.map_or(Ok(()), |topic| Err(LoadError::contradiction(RowKey::Topic(topic))))
+        let invalid_topic = self.missing_alternate().or_else(|| self.find_invalid_forwarding());
+        invalid_topic.map_or(Ok(()), |topic| Err(LoadError::contradiction(RowKey::Topic(topic))))
     }
 
+    /// Rebuilds each subscription's index of consumers by identity token.
     fn link_identities(&mut self) -> Result<(), LoadError> {
         for consumer in self.consumers.values() {
             let subscription = self.subscriptions.get_mut(&consumer.subscription);
@@ -379,10 +383,10 @@ impl Shard {
         subscriptions.into_iter().for_each(|id| self.schedule_subscription(id));
         let topics: Vec<TopicId> = self.topics.keys().copied().collect();
         topics.into_iter().for_each(|id| self.schedule_topic(id));
-        let leaving: Vec<SessionId> = self.ending_sessions.iter().copied().collect();
-        leaving.into_iter().for_each(|id| self.schedule(TimerTask::RequeueSessionLeases(id)));
-        let pairs =
+        let sessions: Vec<SessionId> = self.ending_sessions.iter().copied().collect();
+        sessions.into_iter().for_each(|id| self.schedule(TimerTask::RequeueSessionLeases(id)));
+        let backfills =
             self.topics.values().flat_map(|t| t.backfills.keys().map(|s| TimerTask::Backfill(t.id, *s)));
-        pairs.collect::<Vec<_>>().into_iter().for_each(|task| self.schedule(task));
+        backfills.collect::<Vec<_>>().into_iter().for_each(|task| self.schedule(task));
     }
 }

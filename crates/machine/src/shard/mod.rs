@@ -79,6 +79,7 @@ pub struct Shard {
     pub(crate) subscriptions: BTreeMap<SubscriptionId, Subscription>,
     pub(crate) subscription_names: BTreeMap<SubscriptionName, SubscriptionId>,
     pub(crate) last_subscription_id: u64,
+    /// The highest binding number assigned so far. The versions of backfills are taken from the same counter.
     pub(crate) last_binding: u64,
     /// First position of a new subscription. It is higher than all positions of deleted subscriptions, so that a late ack for
     /// one of those cannot match a message of a new subscription with the same name.
@@ -175,8 +176,8 @@ impl Shard {
     pub(crate) fn remove_closed_consumers(&mut self, subscription: SubscriptionId, ctx: &mut Context<'_>) {
         for session in self.ending_sessions.clone() {
             let range = ConsumerId { session, number: 0 }..=ConsumerId { session, number: u64::MAX };
-            let leaving = self.consumers.range(range);
-            let closed = leaving.filter(|(_, c)| c.subscription == subscription).map(|(id, _)| *id);
+            let consumers = self.consumers.range(range);
+            let closed = consumers.filter(|(_, c)| c.subscription == subscription).map(|(id, _)| *id);
             for id in closed.collect::<Vec<_>>() {
                 if let Some(consumer) = self.consumers.remove(&id) {
                     ctx.touch(consumer.row_key());
@@ -206,8 +207,8 @@ impl Shard {
         while let Some(id) = ctx.changed_subscriptions.pop_first() {
             self.revoke_out_of_order_leases(id, ctx);
             self.expire_messages(id, ctx);
-            let again = !changed.insert(id);
-            self.enforce_backlog_limit(id, again, ctx);
+            let is_repeat = !changed.insert(id);
+            self.enforce_backlog_limit(id, is_repeat, ctx);
         }
         for id in changed {
             self.grant(id, ctx);

@@ -26,14 +26,14 @@ impl Shard {
         Some(topic.config.spread_by_key)
     }
 
-    /// Sets the shard's number. The number never changes, so a refusal indicates a mistake by the caller.
+    /// Sets the shard's number and the shard count. They never change, so a refusal indicates a mistake by the caller.
     pub(crate) fn set_place(&mut self, place: ShardPlace) -> Result<(), OpError> {
-        let before = std::mem::replace(&mut self.place, place);
+        let old_place = std::mem::replace(&mut self.place, place);
         match self.find_misplaced_topic().and_then(|id| self.topics.get(&id)) {
             None => Ok(()),
             Some(topic) => {
                 let topic = topic.name.clone();
-                self.place = before;
+                self.place = old_place;
                 Err(WrongShard::ExistingTopic { topic, shard: place.shard }.into())
             }
         }
@@ -50,22 +50,22 @@ impl Shard {
     /// Checks that the messages of a publish belong on this shard. Costs one comparison if the namespace has a single
     /// shard.
     pub(crate) fn check_publish_shard(&self, publish: &PublishView<'_>) -> Result<(), WrongShard> {
-        let (here, shards) = (self.place.shard, self.place.shards);
+        let (this_shard, shards) = (self.place.shard, self.place.shards);
         if !shards.is_sharded() {
             return Ok(());
         }
         let topic = self.topic_names.get(publish.topic).and_then(|id| self.topics.get(&id));
         let Some(topic) = topic else {
-            let at_home = self.place.is_home_of(publish.topic);
-            return if at_home { Ok(()) } else { Err(self.wrong_shard(publish.topic)) };
+            let is_home = self.place.is_home_of(publish.topic);
+            return if is_home { Ok(()) } else { Err(self.wrong_shard(publish.topic)) };
         };
         let keys = publish.runs.into_iter().map(|run| run.options.key).filter(|key| key.is_some());
         let keys = keys.filter(|_| topic.config.spread_by_key);
-        match keys.map(|key| shards.shard_for_hash(key.low())).find(|shard| *shard != here) {
+        match keys.map(|key| shards.shard_for_hash(key.low())).find(|shard| *shard != this_shard) {
             None => Ok(()),
             Some(shard) => Err(WrongShard::Key {
                 topic: topic.name.clone(),
-                shard: here,
+                shard: this_shard,
                 home: shard,
                 shards: shards.count(),
             }),
@@ -120,9 +120,9 @@ impl Shard {
     }
 
     fn wrong_shard(&self, name: &str) -> WrongShard {
-        let (here, shards) = (self.place.shard, self.place.shards);
+        let (this_shard, shards) = (self.place.shard, self.place.shards);
         let (home, count) = (shards.home_shard(name), shards.count());
-        WrongShard::Topic { topic: name.to_owned(), shard: here, home, shards: count }
+        WrongShard::Topic { topic: name.to_owned(), shard: this_shard, home, shards: count }
     }
 
     /// Finds a topic that does not belong on this shard, or that is spread by key and forwards to a topic that is not.
@@ -134,9 +134,9 @@ impl Shard {
         let is_misplaced = |topic: &&Topic| {
             let is_single_shard =
                 |id: TopicId| self.topics.get(&id).is_some_and(|to| !to.config.spread_by_key);
-            let spread = topic.config.spread_by_key;
-            let at_home = spread || self.place.is_home_of(topic.name.as_str());
-            !at_home || (spread && self.next_topics(topic).any(is_single_shard))
+            let is_spread = topic.config.spread_by_key;
+            let is_home = is_spread || self.place.is_home_of(topic.name.as_str());
+            !is_home || (is_spread && self.next_topics(topic).any(is_single_shard))
         };
         topics.find(is_misplaced).map(|topic| topic.id)
     }

@@ -1,8 +1,8 @@
 //! Timer tasks: work that the shard does without a request, such as lease timeouts, delays and retention, and jobs that
-//! are too large for one log entry.
+//! are too large for one log entry. Due tasks run in a *tick*, an operation that the leader proposes.
 //!
 //! Each entry has a budget of *transitions*. A transition is a visit to one run, lease or block, so purging ten million
-//! messages in ten thousand blocks is the work of one entry.
+//! messages in ten thousand blocks costs about ten thousand transitions, not ten million.
 
 use super::delivery::requeue::LeaseEndReason;
 use super::subscription::Run;
@@ -86,7 +86,7 @@ impl Shard {
     pub(super) fn schedule(&mut self, task: TimerTask) {
         let subscription = |id| self.subscriptions.get(&id);
         let topic = |id| self.topics.get(&id);
-        let at = match task {
+        let due = match task {
             TimerTask::RequeueSessionLeases(session) => {
                 IMMEDIATELY.filter(|_| self.ending_sessions.contains(&session))
             }
@@ -107,16 +107,16 @@ impl Shard {
             }
             TimerTask::Backfill(topic, subscription) => {
                 let pair = (topic, subscription);
-                let (by_ticks, by_leader) = self.pending_backfill_work(pair);
-                if by_leader {
+                let (needs_tick, needs_scan) = self.pending_backfill_work(pair);
+                if needs_scan {
                     self.pending_scans.insert(pair);
                 } else {
                     self.pending_scans.remove(&pair);
                 }
-                IMMEDIATELY.filter(|_| by_ticks)
+                IMMEDIATELY.filter(|_| needs_tick)
             }
         };
-        self.timers.set(task, at);
+        self.timers.set(task, due);
     }
 
     pub(super) fn schedule_subscription(&mut self, id: SubscriptionId) {
@@ -169,16 +169,16 @@ impl Shard {
     /// messages of a deleted subscription, and then removes it.
     fn continue_purge(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let below = if subscription.deleting { u64::MAX } else { subscription.purge_below };
-            let ready = subscription.ready.first_key_value().filter(|(p, _)| **p < below);
+            let purge_end = if subscription.deleting { u64::MAX } else { subscription.purge_below };
+            let ready = subscription.ready.first_key_value().filter(|(p, _)| **p < purge_end);
             if let Some((&position, run)) = ready {
-                let count = run.count.min(below - position);
+                let count = run.count.min(purge_end - position);
                 if !self.purge_ready(id, position, count, ctx) {
                     return;
                 }
                 continue;
             }
-            let delayed = subscription.delayed.keys().next().copied().filter(|p| *p < below);
+            let delayed = subscription.delayed.keys().next().copied().filter(|p| *p < purge_end);
             let takes_leases = subscription.deleting || subscription.leases_revoked;
             let leased = subscription.leases.keys().next().copied().filter(|_| takes_leases);
             if let Some(position) = delayed.or(leased) {
@@ -208,12 +208,12 @@ impl Shard {
     /// Removes a deleted topic's messages and bindings from every subscription.
     fn sweep_topic(&mut self, id: TopicId, ctx: &mut Context<'_>) {
         ctx.touch_topic(id);
-        while let Some(at) = self.topics.get(&id).and_then(|t| t.sweep) {
-            let Some((&subscription, state)) = self.subscriptions.range(at.subscription..).next() else {
+        while let Some(cursor) = self.topics.get(&id).and_then(|t| t.sweep) {
+            let Some((&subscription, state)) = self.subscriptions.range(cursor.subscription..).next() else {
                 self.set_sweep_cursor(id, SweepCursor::END);
                 return;
             };
-            let position = if subscription == at.subscription { at.position } else { 0 };
+            let position = if subscription == cursor.subscription { cursor.position } else { 0 };
             if !ctx.spend() {
                 return;
             }
@@ -228,10 +228,10 @@ impl Shard {
                 }
                 Some(begin) => {
                     let Some(Run { topic, count, .. }) = state.run_at(begin) else { return };
-                    let purged = topic != id
+                    let may_advance = topic != id
                         || self.purge_ready(subscription, begin, count, ctx)
                         || self.purge_lease_or_delayed(subscription, begin, ctx);
-                    if !purged {
+                    if !may_advance {
                         return;
                     }
                     SweepCursor { subscription, position: begin.saturating_add(count) }
@@ -275,15 +275,15 @@ impl Shard {
         let Some(run) = run.filter(|_| ctx.spend()) else { return false };
         let count = count.min(run.count);
         let removed = RemovedRun { count, ..(&run).into() };
-        let (done, blocks) = self.finish_messages_within(id, removed, Outcome::Purged, ctx.budget(), ctx);
+        let (purged, blocks) = self.finish_messages_within(id, removed, Outcome::Purged, ctx.budget(), ctx);
         ctx.spend_many(blocks);
         if let Some(subscription) = self.subscriptions.get_mut(&id)
-            && done > 0
+            && purged > 0
         {
-            subscription.take_ready(position, done, ctx);
+            subscription.take_ready(position, purged, ctx);
         }
         ctx.touch_subscription(id);
-        done == count
+        purged == count
     }
 
     /// Purges the whole lease or delayed run at `position`. Its size is bounded by a consumer's credit or by one block.

@@ -80,6 +80,7 @@ pub struct System {
     pub(crate) places: BTreeMap<NodeId, NodePlace>,
     /// Target nodes of each group that is moving.
     pub(crate) moves: BTreeMap<GroupId, Vec<NodeId>>,
+    /// The last incarnation of each node that has been removed.
     pub(crate) removed: BTreeMap<NodeId, Incarnation>,
     pub(crate) drain: Option<Drain>,
     pub(crate) last_namespace: u64,
@@ -121,9 +122,9 @@ impl System {
         self.placements.values().cloned().collect()
     }
 
-    /// The row number of the quota with this scope.
-    pub(crate) fn quota_number(&self, of: &QuotaTarget) -> Option<u64> {
-        self.quotas.iter().find(|(_, (scope, _))| scope == of).map(|(number, _)| *number)
+    /// The row number of the quota for this namespace or user.
+    pub(crate) fn quota_number(&self, target: &QuotaTarget) -> Option<u64> {
+        self.quotas.iter().find(|(_, (scope, _))| scope == target).map(|(number, _)| *number)
     }
 
     /// All quotas.
@@ -177,18 +178,18 @@ impl System {
     /// The nodes that should be a group's voters. `None` for the system group and for groups that do not exist.
     #[must_use]
     pub fn voters_of(&self, group: GroupId) -> Option<&[NodeId]> {
-        let placed = &self.placements.get(&group)?.nodes;
-        Some(self.moves.get(&group).unwrap_or(placed))
+        let current_nodes = &self.placements.get(&group)?.nodes;
+        Some(self.moves.get(&group).unwrap_or(current_nodes))
     }
 
     /// Whether a node should host a replica of a group. During a move, both the old and the new nodes do.
     #[must_use]
     pub fn has_replica_on(&self, group: GroupId, node: NodeId) -> bool {
-        let placed = self.placements.get(&group).is_some_and(|placement| placement.nodes.contains(&node));
-        placed || self.moves.get(&group).is_some_and(|to| to.contains(&node))
+        let is_placed = self.placements.get(&group).is_some_and(|placement| placement.nodes.contains(&node));
+        is_placed || self.moves.get(&group).is_some_and(|to| to.contains(&node))
     }
 
-    /// When a tick next has work.
+    /// When [`Self::tick`] next has work: the time at which the drain slot expires.
     pub(crate) fn next_due(&self) -> Option<Millis> {
         self.drain.map(|drain| drain.until)
     }
@@ -222,6 +223,7 @@ impl System {
         }
     }
 
+    /// The keys of all rows, in order.
     pub(crate) fn keys(&self) -> BTreeSet<RowKey> {
         let nodes = self.nodes.keys().map(|id| RowKey::Node(*id));
         let namespaces = self.namespaces.keys().map(|id| RowKey::Namespace(*id));
@@ -234,9 +236,9 @@ impl System {
         let moves = self.moves.keys().map(|id| RowKey::GroupMove(*id));
         let removed = self.removed.keys().map(|id| RowKey::RemovedNode(*id));
         let drain = self.drain.map(|_| RowKey::Drain);
-        let first = nodes.chain(namespaces).chain(placements).chain(restoring);
+        let topology = nodes.chain(namespaces).chain(placements).chain(restoring);
         let membership = places.chain(moves).chain(removed).chain(drain);
-        first.chain(users).chain(roles).chain(quotas).chain(membership).collect()
+        topology.chain(users).chain(roles).chain(quotas).chain(membership).collect()
     }
 
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {

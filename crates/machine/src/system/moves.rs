@@ -24,12 +24,12 @@ pub struct Move {
 }
 
 impl System {
-    /// The next move to start, if any. New replicas are placed only on `usable` nodes.
+    /// The next move to start, if any. New replicas are placed only on nodes for which `is_usable` returns `true`.
     #[must_use]
-    pub fn next_move(&self, usable: impl Fn(NodeId) -> bool) -> Option<Move> {
+    pub fn next_move(&self, is_usable: impl Fn(NodeId) -> bool) -> Option<Move> {
         let load = self.replica_counts();
         let hosts: Vec<NodeId> =
-            self.nodes.keys().copied().filter(|n| usable(*n) && !self.is_leaving(*n)).collect();
+            self.nodes.keys().copied().filter(|n| is_usable(*n) && !self.is_leaving(*n)).collect();
         let mut moving = self.moves.iter();
         if let Some(retargeted) = moving.find_map(|(group, to)| self.retarget(*group, to, &hosts, &load)) {
             return Some(retargeted);
@@ -38,11 +38,11 @@ impl System {
             return None;
         }
         let not_moving = || self.placements.values().filter(|p| !self.moves.contains_key(&p.group));
-        let away = not_moving().find_map(|p| self.move_off_leaving_node(p, &hosts, &load));
-        let more = || not_moving().find_map(|p| self.add_replicas(p, &hosts, &load));
+        let evacuation = not_moving().find_map(|p| self.move_off_leaving_node(p, &hosts, &load));
+        let growth = || not_moving().find_map(|p| self.add_replicas(p, &hosts, &load));
         let spread = || not_moving().find_map(|p| self.spread_over_zones(p, &hosts, &load));
         let balance = || not_moving().find_map(|p| self.even_out_load(p, &hosts, &load));
-        away.or_else(more).or_else(spread).or_else(balance)
+        evacuation.or_else(growth).or_else(spread).or_else(balance)
     }
 
     /// A new target for a move whose destination node is being removed. That node may have failed, so the move might
@@ -75,10 +75,11 @@ impl System {
         let is_removed = |n: &&NodeId| self.is_leaving(**n) || !self.nodes.contains_key(*n);
         let leaving = *placement.nodes.iter().find(is_removed)?;
         self.replace_node(placement, leaving, hosts, load).or_else(|| {
-            // No node can replace it, so shrink the group. Two of three replicas are still a majority.
+            // No other node can take the replica, so shrink the group. Two of three replicas are still a majority.
             let remaining = without(&placement.nodes, leaving);
-            let staying = self.nodes.keys().filter(|n| !self.is_leaving(**n)).count();
-            (!remaining.is_empty() && staying <= remaining.len()).then(|| new_move(placement, remaining))
+            let staying_count = self.nodes.keys().filter(|n| !self.is_leaving(**n)).count();
+            (!remaining.is_empty() && staying_count <= remaining.len())
+                .then(|| new_move(placement, remaining))
         })
     }
 
@@ -124,8 +125,8 @@ impl System {
         let fullest = *placement.nodes.iter().max_by_key(|n| (load_of(n), **n))?;
         let others = hosts.iter().copied().filter(|n| !placement.nodes.contains(n));
         let lighter: Vec<NodeId> = others.filter(|n| load_of(n) + 2 <= load_of(&fullest)).collect();
-        let moved = self.replace_node(placement, fullest, &lighter, load)?;
-        (self.zone_count(&moved.to) >= self.zone_count(&placement.nodes)).then_some(moved)
+        let candidate = self.replace_node(placement, fullest, &lighter, load)?;
+        (self.zone_count(&candidate.to) >= self.zone_count(&placement.nodes)).then_some(candidate)
     }
 
     /// Replaces the node `leaving` by the best of the other `hosts`.

@@ -11,8 +11,8 @@ impl System {
     /// Number of replicas on each node after all moves in progress have finished.
     pub(super) fn replica_counts(&self) -> BTreeMap<NodeId, usize> {
         let mut load: BTreeMap<NodeId, usize> = self.nodes.keys().map(|n| (*n, 0)).collect();
-        let placed = self.placements.iter().map(|(group, p)| self.moves.get(group).unwrap_or(&p.nodes));
-        for node in placed.flatten() {
+        let node_lists = self.placements.iter().map(|(group, p)| self.moves.get(group).unwrap_or(&p.nodes));
+        for node in node_lists.flatten() {
             if let Some(replicas) = load.get_mut(node) {
                 *replicas += 1;
             }
@@ -26,8 +26,8 @@ impl System {
         let staying = || load.keys().copied().filter(|n| !self.is_leaving(*n));
         let mut chosen = Vec::new();
         while chosen.len() < count {
-            let free = staying().filter(|n| !chosen.contains(n));
-            let Some(next) = self.best_candidate(free, &chosen, &load) else { break };
+            let candidates = staying().filter(|n| !chosen.contains(n));
+            let Some(next) = self.best_candidate(candidates, &chosen, &load) else { break };
             chosen.push(next);
         }
         chosen.sort_unstable();
@@ -59,22 +59,22 @@ impl System {
     /// Counts the distinct zones of the nodes. A node without a zone counts as a zone of its own.
     #[must_use]
     pub fn zone_count(&self, nodes: &[NodeId]) -> usize {
-        let named: BTreeSet<&str> =
+        let zones: BTreeSet<&str> =
             nodes.iter().map(|n| self.zone(*n)).filter(|zone| !zone.is_empty()).collect();
-        named.len() + nodes.iter().filter(|n| self.zone(**n).is_empty()).count()
+        zones.len() + nodes.iter().filter(|n| self.zone(**n).is_empty()).count()
     }
 
-    /// The nodes that should be voters of the system group: the current voters (`voting`) that are not being removed,
-    /// plus others up to the target count. All other nodes are learners.
+    /// The nodes that should be voters of the system group: the `current_voters` that are not being removed, plus
+    /// others up to the target count. All other nodes are learners.
     #[must_use]
-    pub fn system_voters(&self, voting: &[NodeId]) -> Vec<NodeId> {
+    pub fn system_voters(&self, current_voters: &[NodeId]) -> Vec<NodeId> {
         let load = BTreeMap::new();
         let staying = |n: &NodeId| self.nodes.contains_key(n) && !self.is_leaving(*n);
-        let mut voters: Vec<NodeId> = voting.iter().copied().filter(staying).collect();
+        let mut voters: Vec<NodeId> = current_voters.iter().copied().filter(staying).collect();
         let count = target_replica_count(self.nodes.keys().filter(|n| staying(n)).count()).max(voters.len());
         while voters.len() < count {
-            let free = self.nodes.keys().copied().filter(|n| staying(n) && !voters.contains(n));
-            let Some(next) = self.best_candidate(free, &voters, &load) else { break };
+            let candidates = self.nodes.keys().copied().filter(|n| staying(n) && !voters.contains(n));
+            let Some(next) = self.best_candidate(candidates, &voters, &load) else { break };
             voters.push(next);
         }
         voters.sort_unstable();

@@ -1,4 +1,7 @@
-//! Authenticates callers against this node's in-memory copy of the users and roles.
+//! Authenticates callers against the *view*: this node's in-memory copy of the users and roles.
+//!
+//! A login yields a [`Proof`], which records how the user authenticated. Each permission check compares the proof with
+//! the current view, so a changed password or role takes effect without a new login.
 
 use super::caller::{AuthenticatedUser, Caller, Proof, Requirement, unauthenticated};
 use super::credential_cache::{CredentialCache, Fingerprint, LastLogin};
@@ -52,7 +55,9 @@ struct Inner {
 /// An attempt to log in with a password or a token.
 struct Login {
     fingerprint: Fingerprint,
+    /// The client's socket address, for the audit log.
     remote: Option<SocketAddr>,
+    /// The address by which login attempts are queued and cached.
     source: Option<IpAddr>,
 }
 
@@ -160,16 +165,16 @@ impl AccessControl {
             return Ok(cached);
         }
         // A caller that gets no immediate answer learns that its guess is not the cached password. Cancelling the call
-        // must not let it guess again sooner, so a timer also holds the turn.
+        // must not let it guess again sooner, so a timer also holds its turn in the login queue.
         let turn = Arc::new(turn);
         let timer_turn = Arc::clone(&turn);
         tokio::spawn(sleep(GUESS_INTERVAL).map(|()| drop(timer_turn)));
 
-        let worker = timeout_at(deadline, self.0.passwords.acquire_permit(login.source))
+        let hash_permit = timeout_at(deadline, self.0.passwords.acquire_permit(login.source))
             .await
             .map_err(overloaded)??;
         let hash = view.users.get(&user).and_then(|user| user.password.clone());
-        if !worker.verify(password, hash.clone()).await? {
+        if !hash_permit.verify(password, hash.clone()).await? {
             return Err(self.refuse(login, Some(&user), &"wrong password or unknown user"));
         }
         let proof = Proof::Password(hash.ok_or_else(unauthenticated)?);
@@ -186,7 +191,7 @@ impl AccessControl {
         Ok((claims.user, proof))
     }
 
-    /// Writes a failed login to the audit log.
+    /// Writes a failed login to the audit log, and returns the refusal for the client.
     fn refuse(&self, login: &Login, user: Option<&str>, error: &dyn Display) -> Refusal {
         if let Some(skipped) = self.0.failed_logins.allow() {
             let remote = login.remote.map(tracing::field::display);

@@ -94,30 +94,32 @@ impl Caller {
 
     fn as_user(&self) -> Option<&Arc<AuthenticatedUser>> {
         match self {
-            Self::User(known) => Some(known),
+            Self::User(identity) => Some(identity),
             Self::Unrestricted | Self::Anonymous => None,
         }
     }
 
     /// The user's name, if the caller is a user.
     pub(crate) fn user(&self) -> Option<&str> {
-        self.as_user().map(|known| known.user.as_str())
+        self.as_user().map(|identity| identity.user.as_str())
     }
 
     /// Whether the caller logged in with the password of `user`. A token is not enough: it may carry fewer roles than its user has.
     pub(crate) fn logged_in_with_password_of(&self, user: &str) -> bool {
-        self.as_user().is_some_and(|known| known.user == user && matches!(known.proof, Proof::Password(_)))
+        self.as_user()
+            .is_some_and(|identity| identity.user == user && matches!(identity.proof, Proof::Password(_)))
     }
 
     /// The client's address.
     pub(crate) fn remote(&self) -> Option<SocketAddr> {
-        self.as_user().and_then(|known| known.remote)
+        self.as_user().and_then(|identity| identity.remote)
     }
 
     /// The caller's current roles.
     pub(crate) fn roles(&self) -> Vec<String> {
-        let roles =
-            |known: &Arc<AuthenticatedUser>| known.access.roles_of(known).ok().map(|roles| roles.to_vec());
+        let roles = |identity: &Arc<AuthenticatedUser>| {
+            identity.access.roles_of(identity).ok().map(|roles| roles.to_vec())
+        };
         self.as_user().and_then(roles).unwrap_or_default()
     }
 
@@ -129,7 +131,7 @@ impl Caller {
         match self {
             Self::Unrestricted => Ok(()),
             Self::Anonymous => Err(unauthenticated()),
-            Self::User(known) => known.access.check(known, required),
+            Self::User(identity) => identity.access.check(identity, required),
         }
     }
 
@@ -139,7 +141,7 @@ impl Caller {
     }
 
     fn revision(&self) -> u64 {
-        self.as_user().map_or(0, |known| known.access.revision())
+        self.as_user().map_or(0, |identity| identity.access.revision())
     }
 }
 
@@ -165,15 +167,15 @@ impl CachedCaller {
         namespace: &str,
         name: &str,
     ) -> Result<(), Refusal> {
-        let Caller::User(known) = &self.caller else {
+        let Caller::User(identity) = &self.caller else {
             return self.caller.check(Requirement::OnName(permission, namespace, name));
         };
         if namespace.len().max(name.len()) > NAME_BYTES_MAX {
             let text = format!("a name in the request is longer than {NAME_BYTES_MAX} bytes");
             return Err(Refusal::invalid(text));
         }
-        known.access.check_not_expired(known)?;
-        let revision = known.access.revision();
+        identity.access.check_not_expired(identity)?;
+        let revision = identity.access.revision();
         if revision != self.revision || self.permitted.len() >= CACHED_PERMISSIONS_MAX {
             self.permitted.clear();
             self.revision = revision;
@@ -196,7 +198,7 @@ impl CachedCaller {
         match &self.caller {
             Caller::Unrestricted => Ok(()),
             Caller::Anonymous => Err(unauthenticated()),
-            Caller::User(known) => known.access.roles_of(known).map(drop),
+            Caller::User(identity) => identity.access.roles_of(identity).map(drop),
         }
     }
 
@@ -223,7 +225,7 @@ impl CachedCaller {
         let (caller, revision) = (self.caller.clone(), self.revision);
         Box::pin(async move {
             match caller {
-                Caller::User(known) => known.access.changed(&known, revision).await,
+                Caller::User(identity) => identity.access.changed(&identity, revision).await,
                 Caller::Unrestricted | Caller::Anonymous => std::future::pending().await,
             }
         })

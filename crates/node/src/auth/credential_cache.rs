@@ -30,7 +30,8 @@ pub(super) struct CredentialCache {
     entries: Mutex<BTreeMap<Fingerprint, Entry>>,
 }
 
-/// The fingerprint of the last valid credentials that a connection used. Clones share the value.
+/// The fingerprint of the last valid credentials that a connection used. A call that repeats them skips the login
+/// queue. Clones share the value.
 #[derive(Clone, Default)]
 pub(crate) struct LastLogin(Arc<Mutex<Option<Fingerprint>>>);
 
@@ -47,7 +48,7 @@ impl LastLogin {
 struct Entry {
     user: String,
     proof: Proof,
-    expires: Instant,
+    expires_at: Instant,
 }
 
 impl CredentialCache {
@@ -73,17 +74,19 @@ impl CredentialCache {
 
     pub(super) fn get(&self, fingerprint: &Fingerprint) -> Option<(String, Proof)> {
         let entries = self.entries();
-        let entry = entries.get(fingerprint).filter(|entry| entry.expires > Instant::now())?;
+        let entry = entries.get(fingerprint).filter(|entry| entry.expires_at > Instant::now())?;
         Some((entry.user.clone(), entry.proof.clone()))
     }
 
     /// Adds an entry. A full cache drops the entry that expires first.
     pub(super) fn put(&self, fingerprint: Fingerprint, user: &str, proof: &Proof) {
         let lifetime = if matches!(proof, Proof::Password(_)) { PASSWORD_LIFETIME } else { TOKEN_LIFETIME };
-        let entry = Entry { user: user.to_owned(), proof: proof.clone(), expires: Instant::now() + lifetime };
+        let entry =
+            Entry { user: user.to_owned(), proof: proof.clone(), expires_at: Instant::now() + lifetime };
         let mut entries = self.entries();
         if entries.len() >= ENTRIES_MAX
-            && let Some(first) = entries.iter().min_by_key(|(_, entry)| entry.expires).map(|(hash, _)| *hash)
+            && let Some(first) =
+                entries.iter().min_by_key(|(_, entry)| entry.expires_at).map(|(hash, _)| *hash)
         {
             entries.remove(&first);
         }

@@ -42,9 +42,12 @@ struct ForwardedIdentity {
 impl Caller {
     /// The header's value for this caller. `None` unless the caller is a user.
     pub(crate) fn to_header(&self) -> Option<HeaderValue> {
-        let Self::User(known) = self else { return None };
-        let identity =
-            ForwardedIdentity { user: known.user.clone(), proof: known.proof.clone(), remote: known.remote };
+        let Self::User(caller) = self else { return None };
+        let identity = ForwardedIdentity {
+            user: caller.user.clone(),
+            proof: caller.proof.clone(),
+            remote: caller.remote,
+        };
         let mut header = HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&identity).ok()?)).ok()?;
         header.set_sensitive(true);
         Some(header)

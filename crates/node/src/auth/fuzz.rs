@@ -62,7 +62,7 @@ fn fuzz_token() {
         let mut header = json!({ "alg": "EdDSA", "kid": "1" }).to_string().into_bytes();
         let (sub, exp) = (source.text(), source.number());
         let mut claims = json!({ "sub": sub, "exp": exp, "iss": "idp", "aud": ["quorate"] });
-        if source.flip() {
+        if source.boolean() {
             claims["nbf"] = source.number().into();
             claims["roles"] = (0..source.below(4)).map(|_| source.text()).collect();
         }
@@ -106,7 +106,7 @@ fn fuzz_jwks() {
     .to_string();
     let token = issuer.sign(br#"{"alg":"EdDSA"}"#, br#"{"sub":"ann","exp":9}"#);
     run!(|source, seen| {
-        let mut jwks = if source.flip() { issuer.jwks() } else { several.clone() }.into_bytes();
+        let mut jwks = if source.boolean() { issuer.jwks() } else { several.clone() }.into_bytes();
         assert!(!parse_jwks(&jwks).unwrap().is_empty());
         seen.count_valid();
         source.damage(&mut jwks);
@@ -139,14 +139,14 @@ impl Entropy for FixedClockAndEntropy {
 fn fuzz_passed_caller() {
     run!(|source, seen| {
         let access = AccessControl::new(None, Arc::new(FixedClockAndEntropy), Arc::new(FixedClockAndEntropy));
-        let proof = match source.flip() {
+        let proof = match source.boolean() {
             true => Proof::Certificate,
             false => {
-                let roles = source.flip().then(|| (0..source.below(3)).map(|_| source.text()).collect());
+                let roles = source.boolean().then(|| (0..source.below(3)).map(|_| source.text()).collect());
                 Proof::Token { until: source.number(), roles }
             }
         };
-        let remote = source.flip().then(|| ([127, 0, 0, source.byte()], u16::from(source.byte())).into());
+        let remote = source.boolean().then(|| ([127, 0, 0, source.byte()], u16::from(source.byte())).into());
         let known = AuthenticatedUser { user: source.text(), remote, proof, access: access.clone() };
         let user = known.user.clone();
         let header = Caller::User(Arc::new(known)).to_header().unwrap();

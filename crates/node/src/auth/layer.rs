@@ -74,9 +74,9 @@ where
             Some(_) if is_health_check(request.uri().path()) => Caller::Anonymous,
             Some(access) => {
                 // The service that was polled ready serves this call. Its clone serves the next one.
-                let next = self.inner.clone();
-                let ready = std::mem::replace(&mut self.inner, next);
-                return Box::pin(authenticate_and_call(access.clone(), ready, request));
+                let next_service = self.inner.clone();
+                let ready_service = std::mem::replace(&mut self.inner, next_service);
+                return Box::pin(authenticate_and_call(access.clone(), ready_service, request));
             }
         };
         request.extensions_mut().insert(caller);

@@ -14,7 +14,7 @@ pub(crate) struct LogLimit(Mutex<State>);
 #[derive(Default)]
 struct State {
     /// The end of the current second.
-    until: Option<Instant>,
+    second_end: Option<Instant>,
     logged: u64,
     skipped: u64,
 }
@@ -24,8 +24,8 @@ impl LogLimit {
     pub(crate) fn allow(&self) -> Option<u64> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        if state.until.is_none_or(|until| until <= now) {
-            (state.until, state.logged) = (Some(now + Duration::from_secs(1)), 0);
+        if state.second_end.is_none_or(|second_end| second_end <= now) {
+            (state.second_end, state.logged) = (Some(now + Duration::from_secs(1)), 0);
         }
         if state.logged == LINES_PER_SECOND {
             state.skipped += 1;

@@ -1,8 +1,8 @@
 //! Authentication and authorization.
 //!
-//! [`AuthLayer`] identifies the caller before any service sees a call. A guard around each service (`crate::rpc::guards`) then checks
-//! the permissions that the method needs; a method without a guard does not compile. Users and roles are stored in group 0, and each
-//! node keeps a copy in memory ([`Access`]).
+//! [`AuthLayer`] identifies the caller before any service sees a call. A guard around each service
+//! (`crate::rpc::guards`) then checks the permissions that the method needs; a method without a guard does not compile.
+//! Users and roles are stored in the system group (group 0), and each node keeps a copy in memory ([`AccessView`]).
 
 mod access;
 #[cfg(test)]

@@ -29,7 +29,7 @@ pub(crate) struct Passwords(Arc<Inner>);
 struct Inner {
     permits: Arc<Semaphore>,
     sources: KeyedQueues<Option<IpAddr>>,
-    /// The working memory of finished hashes, at most one per worker.
+    /// The working memory of finished hashes, at most one buffer per permit.
     spare_memory: Mutex<Vec<Memory>>,
     entropy: Arc<dyn Entropy>,
 }
@@ -56,7 +56,7 @@ impl Passwords {
         Ok(HashPermit { passwords: self.clone(), _turn: turn, _permit: permit })
     }
 
-    /// Hashes a new password with a new salt. All new passwords share one turn.
+    /// Hashes a new password with a new salt. All new passwords wait in one queue, like logins from one address.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the password is too short or too long.
@@ -91,9 +91,9 @@ impl HashPermit {
     /// `UNAVAILABLE` if the node is stopping.
     pub(super) async fn verify(self, password: Vec<u8>, hash: Option<PasswordHash>) -> Result<bool, Refusal> {
         let compare = move |memory: &mut Memory| {
-            let known = hash.is_some();
+            let has_hash = hash.is_some();
             let hash = hash.map_or_else(|| dummy_hash(memory), |PasswordHash(hash)| hash);
-            known & matches_hash(&password, &hash, memory)
+            has_hash & matches_hash(&password, &hash, memory)
         };
         self.run(compare).await
     }
@@ -102,7 +102,7 @@ impl HashPermit {
         self,
         work: impl FnOnce(&mut Memory) -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let done = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             // The hash continues if the caller disconnects, so the blocking task must own the permit.
             let permit = self;
             let spare = || permit.passwords.0.spare_memory.lock().unwrap_or_else(PoisonError::into_inner);
@@ -111,7 +111,7 @@ impl HashPermit {
             spare().push(memory);
             result
         });
-        done.await.map_err(|_| stopping())
+        task.await.map_err(|_| stopping())
     }
 }
 

@@ -1,4 +1,5 @@
-//! A node's in-memory copy of the users and roles, and the evaluation of their grants.
+//! A node's in-memory copy of the users and roles, and the evaluation of their grants. A *grant* gives a role
+//! permissions for the names that match a filter, in one namespace or in all.
 
 use super::caller::Requirement;
 use quorate_machine::{Grant, PasswordHash, System};

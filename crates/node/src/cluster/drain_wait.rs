@@ -1,7 +1,8 @@
-//! Tracks whether a caller is waiting for this node to be drained.
+//! Tracks whether a caller is waiting for this node to be *drained*: relieved of its clients and leaderships, so that
+//! it can be stopped safely.
 //!
-//! The node includes this in its status report. When all nodes of a cluster are stopped together, each of them can then
-//! see that the others are waiting as well, and that there is no majority left to protect.
+//! The node says in its status report whether a caller is waiting. When all nodes of a cluster are stopped together,
+//! each node can then see that the others are waiting as well, and that there is no majority left to protect.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
@@ -16,12 +17,12 @@ pub(crate) struct DrainWait(Mutex<Option<Instant>>);
 impl DrainWait {
     /// Records that a caller waits until this time. `None` ends the wait.
     pub(crate) fn set(&self, until: Option<Instant>) {
-        *self.until() = until;
+        *self.lock() = until;
     }
 
     /// The text for the node's report: [`WAITING_TO_DRAIN`] while a caller waits, then the reason why the node is not ready.
     pub(crate) fn describe(&self, unready: Option<String>) -> String {
-        let is_waiting = self.until().is_some_and(|until| Instant::now() < until);
+        let is_waiting = self.lock().is_some_and(|until| Instant::now() < until);
         match unready {
             Some(reason) if is_waiting => format!("{WAITING_TO_DRAIN}; {reason}"),
             None if is_waiting => WAITING_TO_DRAIN.to_owned(),
@@ -29,7 +30,7 @@ impl DrainWait {
         }
     }
 
-    fn until(&self) -> MutexGuard<'_, Option<Instant>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

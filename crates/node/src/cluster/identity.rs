@@ -2,6 +2,10 @@
 //!
 //! It is stored twice, so that a node still knows its cluster when one copy is damaged. Without that knowledge, nodes that all have
 //! damaged disks would form a new, empty cluster.
+//!
+//! The *incarnation* distinguishes the successive data directories of a node. A *boot ID* is a number that increases
+//! with every start of the node and every session that it opens, so that a group can tell the node's newer sessions
+//! from its older ones.
 
 use quorate_machine::NodeRecord;
 use quorate_storage::{Disk, StorageError, file, has_data};
@@ -14,7 +18,7 @@ use thiserror::Error;
 
 /// The file names of the two copies, in the order in which they are written and read. Each is replaced atomically, and
 /// the second only after the first is durable. So the first readable copy is never the older one.
-pub(crate) const COPIES: [&str; 2] = ["identity", "identity.copy"];
+pub(crate) const COPY_PATHS: [&str; 2] = ["identity", "identity.copy"];
 const VERSION: u32 = 1;
 
 /// The content of the files: JSON inside a checksummed envelope, so that an operator can read it.
@@ -124,8 +128,8 @@ impl Identity {
     /// # Errors
     /// [`IdentityError::Lost`] when there is data and no copy can be read.
     pub(crate) async fn read(disk: &dyn Disk) -> Result<Option<Self>, IdentityError> {
-        let mut unreadable = None;
-        for path in COPIES {
+        let mut first_error = None;
+        for path in COPY_PATHS {
             match read_copy(disk, path).await {
                 Ok(Some(identity)) => return Ok(Some(identity)),
                 Ok(None) => {}
@@ -133,11 +137,11 @@ impl Identity {
                 Err(error) => {
                     tracing::warn!(path, %error, "a copy of the identity cannot be read");
                     simulation::reached("identity file copy damaged");
-                    unreadable.get_or_insert(error.to_string());
+                    first_error.get_or_insert(error.to_string());
                 }
             }
         }
-        match unreadable {
+        match first_error {
             Some(reason) => Err(IdentityError::Lost { reason }),
             None if has_data(disk).await? => {
                 Err(IdentityError::Lost { reason: "there is no identity file".to_owned() })
@@ -168,7 +172,7 @@ impl Identity {
     /// If writing to the disk fails.
     pub(crate) async fn save_in(&self, disk: &dyn Disk, dir: &str) -> Result<(), IdentityError> {
         let bytes = serde_json::to_vec_pretty(self)?;
-        for path in COPIES {
+        for path in COPY_PATHS {
             file::replace_checked(disk, &format!("{dir}{path}"), &bytes).await?;
         }
         Ok(())
@@ -211,8 +215,8 @@ impl BootCounter {
 
     /// Continues above a boot ID that the cluster has already seen from this node. This is needed if the node lost its
     /// disk and its wall clock also went back.
-    pub(crate) fn raise_above(&self, seen: BootId) {
-        self.0.fetch_max(seen.get() + 1, Ordering::Relaxed);
+    pub(crate) fn raise_above(&self, known_boot: BootId) {
+        self.0.fetch_max(known_boot.get() + 1, Ordering::Relaxed);
     }
 }
 

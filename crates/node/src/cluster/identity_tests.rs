@@ -25,14 +25,14 @@ async fn formed(disk: &SimDisk) -> Identity {
 
 #[tokio::test]
 async fn one_damaged_copy_is_replaced_by_the_other() {
-    for damaged in COPIES {
+    for damaged in COPY_PATHS {
         let disk = SimDisk::new(1);
         let before = formed(&disk).await;
         disk.flip_bit(damaged, 40, 3).unwrap();
         let after = open(&disk).await.unwrap();
         assert_eq!((after.cluster, after.incarnation), (before.cluster, before.incarnation), "{damaged}");
         // Opening the identity has rewritten both copies.
-        for path in COPIES {
+        for path in COPY_PATHS {
             assert_eq!(read_copy(&*disk.mount(), path).await.unwrap(), Some(after.clone()), "{path}");
         }
     }
@@ -42,7 +42,7 @@ async fn one_damaged_copy_is_replaced_by_the_other() {
 async fn directory_with_data_but_no_intact_identity_is_refused() {
     let disk = SimDisk::new(1);
     formed(&disk).await;
-    COPIES.iter().for_each(|path| disk.flip_bit(path, 40, 3).unwrap());
+    COPY_PATHS.iter().for_each(|path| disk.flip_bit(path, 40, 3).unwrap());
     assert!(matches!(open(&disk).await, Err(IdentityError::Lost { .. })));
 
     let disk = SimDisk::new(1);

@@ -1,13 +1,13 @@
-//! The clock from which a leader takes the timestamps of its batches.
+//! The clock from which a leader takes the timestamps of its batches (log entries).
 //!
 //! Once per term, the leader takes a base time: the lower median of the wall clocks of a majority of voters, as
 //! measured by heartbeats. From then on the time advances with the monotonic clock, so a jump of the leader's wall
 //! clock has no effect. The measurements also advance with the monotonic clock, so that a jump of this node's clock
 //! before its election does not distort its estimate of the other clocks.
 //!
-//! The state machine's time never goes back. If the clocks of a majority were ahead for a while, it stays ahead of the
-//! true time. It then advances one eighth slower until the clocks have caught up: timers fire a little late, but never
-//! stall.
+//! The state machine's time, the *log time*, never goes back. If the clocks of a majority were ahead for a while, the
+//! log time stays ahead of the true time. It then advances one eighth slower until the clocks have caught up: timers
+//! fire a little late, but never stall.
 
 use quorate_types::{Clock, GroupId, Millis, NodeId};
 use std::collections::BTreeMap;
@@ -48,12 +48,12 @@ struct Base {
 }
 
 impl Base {
-    fn at(&self, now: Instant) -> Millis {
-        let (median, since) = self.median;
-        let time = median.after(now - since);
-        self.ahead.map_or(time, |(reached, since)| {
-            let elapsed = now - since;
-            time.max(reached.after(elapsed - elapsed / SLOWDOWN_DIVISOR))
+    fn time_at(&self, now: Instant) -> Millis {
+        let (median, measured_at) = self.median;
+        let time = median.after(now - measured_at);
+        self.ahead.map_or(time, |(log_time, measured_at)| {
+            let elapsed = now - measured_at;
+            time.max(log_time.after(elapsed - elapsed / SLOWDOWN_DIVISOR))
         })
     }
 }
@@ -71,10 +71,10 @@ impl LeaderClock {
         self.clock.now()
     }
 
-    /// Records that a peer reported the time `theirs` in a round trip that started at `began` and ends now. The error
-    /// is at most half the round trip.
-    pub(crate) fn record_peer_time(&self, peer: NodeId, began: Instant, theirs: Millis) {
-        self.lock().clocks.insert(peer, (theirs, began + began.elapsed() / 2));
+    /// Records that a peer reported `peer_time` in a round trip that started at `sent_at` and ends now. The error is at
+    /// most half the round trip.
+    pub(crate) fn record_peer_time(&self, peer: NodeId, sent_at: Instant, peer_time: Millis) {
+        self.lock().clocks.insert(peer, (peer_time, sent_at + sent_at.elapsed() / 2));
     }
 
     /// Returns the timestamp for the group's next batch, proposed in `term`. The first call in a term fixes the base.
@@ -90,10 +90,10 @@ impl LeaderClock {
         if base.term != term {
             *base = new_base;
         }
-        base.at(now)
+        base.time_at(now)
     }
 
-    /// Like [`Self::timestamp`], but continues from `reached`, the state machine's current time, if that is later.
+    /// Like [`Self::timestamp`], but continues from `log_time`, the state machine's current time, if that is later.
     /// Otherwise a leader whose clock is behind could not advance the time, and no timer would fire until its clock
     /// caught up.
     #[must_use]
@@ -103,15 +103,15 @@ impl LeaderClock {
         term: u64,
         voters: &[NodeId],
         me: NodeId,
-        reached: Millis,
+        log_time: Millis,
     ) -> Millis {
         let timestamp = self.timestamp(group, term, voters, me);
-        if timestamp < reached
+        if timestamp < log_time
             && let Some(base) = self.lock().bases.get_mut(&group)
         {
-            base.ahead = Some((reached, Instant::now()));
+            base.ahead = Some((log_time, Instant::now()));
         }
-        timestamp.max(reached)
+        timestamp.max(log_time)
     }
 
     /// How far this node's clock is from the median of the voters' clocks.
@@ -127,8 +127,8 @@ impl LeaderClock {
         let wall = self.clock.now();
         let inner = self.lock();
         let median = inner.median_offset(wall, voters, me);
-        let off = inner.offset(wall, node).map(|offset| Duration::from_millis(offset.abs_diff(median)));
-        off.is_some_and(|off| off > SKEW_MAX)
+        let skew = inner.offset(wall, node).map(|offset| Duration::from_millis(offset.abs_diff(median)));
+        skew.is_some_and(|off| off > SKEW_MAX)
     }
 
     /// The voter whose clock is nearest to the median, if it is nearer than ours.
@@ -137,9 +137,9 @@ impl LeaderClock {
         let wall = self.clock.now();
         let inner = self.lock();
         let median = inner.median_offset(wall, voters, me);
-        let known = voters.iter().filter(|v| **v != me);
-        let off = known.filter_map(|v| Some((inner.offset(wall, *v)?.abs_diff(median), *v)));
-        off.min().filter(|(off, _)| *off < median.unsigned_abs()).map(|(_, voter)| voter)
+        let peers = voters.iter().filter(|v| **v != me);
+        let skews = peers.filter_map(|v| Some((inner.offset(wall, *v)?.abs_diff(median), *v)));
+        skews.min().filter(|(skew, _)| *skew < median.unsigned_abs()).map(|(_, voter)| voter)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -150,15 +150,15 @@ impl LeaderClock {
 impl Inner {
     /// A node's clock minus ours, in milliseconds.
     fn offset(&self, wall: Millis, node: NodeId) -> Option<i64> {
-        let (clock, at) = self.clocks.get(&node)?;
-        let theirs = i128::from(clock.after(at.elapsed()).get());
-        i64::try_from(theirs - i128::from(wall.get())).ok()
+        let (clock, measured_at) = self.clocks.get(&node)?;
+        let peer_time = i128::from(clock.after(measured_at.elapsed()).get());
+        i64::try_from(peer_time - i128::from(wall.get())).ok()
     }
 
     /// Returns the lower median of the known offsets, including our own (0). Returns 0 until a majority is known.
     fn median_offset(&self, wall: Millis, voters: &[NodeId], me: NodeId) -> i64 {
-        let known = voters.iter().filter(|v| **v != me).filter_map(|v| self.offset(wall, *v));
-        let mut offsets: Vec<i64> = known.chain([0]).collect();
+        let peer_offsets = voters.iter().filter(|v| **v != me).filter_map(|v| self.offset(wall, *v));
+        let mut offsets: Vec<i64> = peer_offsets.chain([0]).collect();
         if offsets.len() * 2 <= voters.len() {
             return 0;
         }

@@ -34,7 +34,7 @@ struct Inner {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LastHeartbeat {
     /// When the heartbeat arrived.
-    pub(crate) at: Instant,
+    pub(crate) received_at: Instant,
     /// The newest state machine version that the node supports.
     pub(crate) machine_version: u32,
 }
@@ -71,12 +71,12 @@ impl Liveness {
     }
 
     /// Extends the permission to deliver. Call it when the group's leader has answered a heartbeat that was sent at
-    /// `sent`, or when this node leads the group and a majority acknowledged it at `sent`.
-    pub(crate) fn record_answer(&self, group: GroupId, sent: Instant) {
-        let until = sent + self.session_timeout / 2;
+    /// `sent_at`, or when this node leads the group and a majority acknowledged it at `sent_at`.
+    pub(crate) fn record_answer(&self, group: GroupId, sent_at: Instant) {
+        let until = sent_at + self.session_timeout / 2;
         let became_deliverable = {
             let mut inner = self.lock();
-            let entry = inner.deliver_until.entry(group).or_insert(sent);
+            let entry = inner.deliver_until.entry(group).or_insert(sent_at);
             let became_deliverable = *entry <= Instant::now() && until > Instant::now();
             *entry = until.max(*entry);
             became_deliverable
@@ -86,9 +86,9 @@ impl Liveness {
         }
     }
 
-    /// Records the applied index that the group's leader reported for a heartbeat that was sent at `sent`.
-    pub(crate) fn record_leader_index(&self, group: GroupId, index: u64, sent: Instant) {
-        self.lock().leader_index.insert(group, (index, sent));
+    /// Records the applied index that the group's leader reported for a heartbeat that was sent at `sent_at`.
+    pub(crate) fn record_leader_index(&self, group: GroupId, index: u64, sent_at: Instant) {
+        self.lock().leader_index.insert(group, (index, sent_at));
     }
 
     /// Returns the applied index that the group's leader last reported, or 0 if it never answered.
@@ -97,24 +97,24 @@ impl Liveness {
         self.lock().leader_index.get(&group).map_or(0, |(index, _)| *index)
     }
 
-    /// Returns the latest instant at which a replica with applied index `applied` is known to have been up to date: it
-    /// has every operation that was confirmed before that instant. Returns `None` if the leader has applied more, or
-    /// never answered.
+    /// Returns the latest instant at which a replica that has applied the log up to `applied_index` is known to have
+    /// been up to date: it has every operation that was confirmed before that instant. Returns `None` if the leader has
+    /// applied more, or never answered.
     #[must_use]
-    pub(crate) fn current_as_of(&self, group: GroupId, applied: u64) -> Option<Instant> {
-        let (index, sent) = self.lock().leader_index.get(&group).copied()?;
-        (applied >= index).then_some(sent)
+    pub(crate) fn current_as_of(&self, group: GroupId, applied_index: u64) -> Option<Instant> {
+        let (index, sent_at) = self.lock().leader_index.get(&group).copied()?;
+        (applied_index >= index).then_some(sent_at)
     }
 
     /// Records the arrival of a heartbeat from `node`.
     pub(crate) fn record_heartbeat(&self, node: NodeId, machine_version: u32) {
-        self.lock().heartbeats.insert(node, LastHeartbeat { at: Instant::now(), machine_version });
+        self.lock().heartbeats.insert(node, LastHeartbeat { received_at: Instant::now(), machine_version });
     }
 
     /// Returns when the last heartbeat of `node` arrived, or `None` if none has arrived since this node started.
     #[must_use]
     pub(crate) fn last_heartbeat_at(&self, node: NodeId) -> Option<Instant> {
-        self.last_heartbeat(node).map(|heartbeat| heartbeat.at)
+        self.last_heartbeat(node).map(|heartbeat| heartbeat.received_at)
     }
 
     /// Returns whether the last heartbeat of `node` arrived less than `age` ago.
@@ -136,11 +136,11 @@ impl Liveness {
 
 /// How long ago a majority acknowledged this node as the group's leader. `None` if it does not lead, or was never acknowledged.
 pub(crate) fn quorum_age(group: &Group) -> Option<Duration> {
-    if !group.leadership().borrow().me {
+    if !group.leadership().borrow().is_leader {
         return None;
     }
-    let alone = group.members().voters.len() == 1;
-    if alone { Some(Duration::ZERO) } else { group.status().quorum_ack_age }
+    let is_only_voter = group.members().voters.len() == 1;
+    if is_only_voter { Some(Duration::ZERO) } else { group.status().quorum_ack_age }
 }
 
 /// Returns whether this node, as the group's leader, may extend other nodes' permission to deliver.

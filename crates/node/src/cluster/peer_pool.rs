@@ -39,8 +39,8 @@ impl PeerPool {
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        let made = self.connect.channel(address, &ChannelOptions::peer());
-        let channel = made.map_err(Refusal::invalid)?;
+        let result = self.connect.channel(address, &ChannelOptions::peer());
+        let channel = result.map_err(Refusal::invalid)?;
         channels.insert(address.to_owned(), channel.clone());
         Ok(channel)
     }

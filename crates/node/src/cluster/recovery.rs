@@ -19,7 +19,7 @@ pub struct Recovery {
     storage: Storage,
     plans: Vec<GroupRecovery>,
     groups: Vec<RecoverableGroup>,
-    missing: Vec<(GroupId, String)>,
+    missing_groups: Vec<(GroupId, String)>,
 }
 
 /// A group that can be recovered.
@@ -85,10 +85,10 @@ impl Recovery {
             return Err(RecoveryError::Empty);
         }
         let (disk, store) = (Arc::clone(&environment.disk), Arc::clone(&environment.store));
-        let (storage, cut) = Storage::salvage(disk, store).await?;
+        let (storage, cuts_by_group) = Storage::salvage(disk, store).await?;
         let (mut plans, mut groups, mut names) = (Vec::new(), Vec::new(), BTreeMap::new());
-        // Group 0 comes first, and has the names of the namespaces.
-        for (id, cut) in cut {
+        // The system group comes first. It has the names of the namespaces, which the later groups need.
+        for (id, cut) in cuts_by_group {
             let Some(plan) = GroupRecovery::plan(&storage, id, cut).await? else { continue };
             let state = plan.newest_state().await?;
             names.extend(state.system().into_iter().flat_map(namespaces));
@@ -109,7 +109,14 @@ impl Recovery {
         if !groups.iter().any(|group| group.id == GroupId::SYSTEM) {
             return Err(RecoveryError::NoSystemGroup);
         }
-        Ok(Self { environment, identity, storage, plans, groups, missing: names.into_iter().collect() })
+        Ok(Self {
+            environment,
+            identity,
+            storage,
+            plans,
+            groups,
+            missing_groups: names.into_iter().collect(),
+        })
     }
 
     /// The ID of the node that owns this directory.
@@ -133,11 +140,11 @@ impl Recovery {
     /// Groups without a replica on this disk, with their namespaces. They stay lost.
     #[must_use]
     pub fn missing(&self) -> &[(GroupId, String)] {
-        &self.missing
+        &self.missing_groups
     }
 
-    /// Makes this node the only voter of all its groups, under a new cluster id. Durable on return. If it is interrupted, it can be
-    /// repeated.
+    /// Makes this node the only voter of all its groups, under a new cluster ID. Durable on return. An interrupted
+    /// recovery can be repeated.
     ///
     /// # Errors
     /// If writing to the disk fails.

@@ -1,4 +1,4 @@
-//! Read access to the cluster's replicated state (group 0) through this node's replica.
+//! Read access to the cluster's replicated state through this node's replica of the system group (group 0).
 
 use quorate_consensus::Registry;
 use quorate_machine::System;

@@ -70,7 +70,7 @@ pub struct Config {
     pub trace: TraceConfig,
     /// Raft timing and log retention.
     pub consensus: ConsensusOptions,
-    /// Log storage settings, such as the segment size and the memory window.
+    /// Log storage settings, such as the segment size and the size of the in-memory cache of recent entries.
     pub storage: StorageOptions,
 }
 
@@ -265,9 +265,9 @@ impl Config {
 }
 
 fn check_address(what: &'static str, address: &str) -> Result<(), ConfigError> {
-    let good =
+    let is_valid =
         address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    if good { Ok(()) } else { Err(ConfigError::Address { what, address: address.to_owned() }) }
+    if is_valid { Ok(()) } else { Err(ConfigError::Address { what, address: address.to_owned() }) }
 }
 
 #[cfg(test)]

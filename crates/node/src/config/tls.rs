@@ -61,7 +61,7 @@ impl TlsConfig {
         let peer_key = ("tls.peer_key", self.peer_key.is_some());
         let peer_ca = ("tls.peer_ca", self.peer_ca.is_some());
         let peer_names = ("tls.peer_names", !self.peer_names.is_empty());
-        let needs = [
+        let requirements = [
             (client_cert, client_key),
             (client_key, client_cert),
             (client_ca, client_cert),
@@ -71,7 +71,7 @@ impl TlsConfig {
             (peer_ca, peer_cert),
             (peer_names, peer_ca),
         ];
-        for ((given, is_given), (missing, is_present)) in needs {
+        for ((given, is_given), (missing, is_present)) in requirements {
             if is_given && !is_present {
                 return Err(ConfigError::MissingSetting { given, missing });
             }

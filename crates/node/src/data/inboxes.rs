@@ -17,14 +17,14 @@ const INBOXES_MAX: usize = 10_000;
 /// Maximum number of replies queued in one inbox.
 const REPLIES_MAX: usize = 1_000;
 /// Maximum bytes queued in one inbox. A larger reply is accepted only into an empty inbox.
-const BYTES_MAX: usize = 4 << 20;
+const INBOX_BYTES_MAX: usize = 4 << 20;
 /// Bytes that an inbox may queue without using the shared budget. A client that opens many inboxes and reads none can
 /// therefore exhaust neither the node's memory nor the space that other clients need.
 const RESERVED_BYTES: usize = 16 << 10;
 /// The byte budget that all inboxes share for replies beyond `RESERVED_BYTES`.
 const SHARED_BYTES_MAX: usize = 64 << 20;
 /// The fixed overhead in bytes that is counted for each reply.
-const REPLY_BYTES: usize = 256;
+const REPLY_OVERHEAD_BYTES: usize = 256;
 
 /// The secret that opens an inbox. The client chooses it at random.
 pub(crate) type Token = [u8; 16];
@@ -57,8 +57,8 @@ impl FromStr for Address {
     fn from_str(text: &str) -> Result<Self, Refusal> {
         let parse = || {
             let (node, inbox) = text.split_once('.')?;
-            let digits = inbox.len() == 32 && inbox.bytes().all(|b| b.is_ascii_hexdigit());
-            let inbox = u128::from_str_radix(inbox, 16).ok().filter(|_| digits)?;
+            let is_hex = inbox.len() == 32 && inbox.bytes().all(|b| b.is_ascii_hexdigit());
+            let inbox = u128::from_str_radix(inbox, 16).ok().filter(|_| is_hex)?;
             Some(Self { node: NodeId::new(node.parse().ok()?), inbox: inbox.to_be_bytes() })
         };
         parse().ok_or_else(|| {
@@ -73,14 +73,14 @@ impl FromStr for Address {
 pub(crate) struct QueuedReply {
     pub(crate) reply: v1::InboxReply,
     _permit: OwnedSemaphorePermit,
-    _shared: Option<OwnedSemaphorePermit>,
+    _shared_permit: Option<OwnedSemaphorePermit>,
 }
 
 /// All inboxes of a node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Inboxes {
-    open: Arc<Mutex<InboxTable>>,
-    shared: Arc<Semaphore>,
+    table: Arc<Mutex<InboxTable>>,
+    shared_budget: Arc<Semaphore>,
     metrics: DataMetrics,
 }
 
@@ -108,7 +108,7 @@ pub(crate) struct InboxReceiver {
 
 impl Inboxes {
     pub(crate) fn new(metrics: DataMetrics) -> Self {
-        Self { open: Arc::default(), shared: Arc::new(Semaphore::new(SHARED_BYTES_MAX)), metrics }
+        Self { table: Arc::default(), shared_budget: Arc::new(Semaphore::new(SHARED_BYTES_MAX)), metrics }
     }
 
     /// Opens an inbox. It replaces an open inbox with the same token, whose client has lost its connection.
@@ -117,15 +117,15 @@ impl Inboxes {
     /// `LIMIT_REACHED` if the node already has the maximum number of inboxes.
     pub(crate) fn open(&self, token: Token) -> Result<InboxReceiver, Refusal> {
         let id = id_of(&token);
-        let mut open = self.lock();
-        if open.by_id.len() >= INBOXES_MAX && !open.by_id.contains_key(&id) {
+        let mut table = self.lock();
+        if table.by_id.len() >= INBOXES_MAX && !table.by_id.contains_key(&id) {
             let text = format!("this node has reached its limit of {INBOXES_MAX} inboxes: use another node");
             return Err(Refusal::new(Reason::LimitReached, text));
         }
-        open.last_number += 1;
-        let number = open.last_number;
+        table.last_number += 1;
+        let number = table.last_number;
         let (replies, receiver) = mpsc::channel(REPLIES_MAX);
-        open.by_id.insert(id, Inbox { number, replies, budget: Arc::new(Semaphore::new(BYTES_MAX)) });
+        table.by_id.insert(id, Inbox { number, replies, budget: Arc::new(Semaphore::new(INBOX_BYTES_MAX)) });
         Ok(InboxReceiver { replies: receiver, id, inboxes: self.clone(), number })
     }
 
@@ -139,36 +139,36 @@ impl Inboxes {
             Some(inbox) => (inbox.replies.clone(), Arc::clone(&inbox.budget)),
             None => return Err(no_inbox()),
         };
-        let bytes = REPLY_BYTES + prost::Message::encoded_len(&reply);
-        let bytes = u32::try_from(bytes.min(BYTES_MAX)).unwrap_or(u32::MAX);
-        let full = |_| self.full();
-        let permit = Arc::clone(&budget).try_acquire_many_owned(bytes).map_err(full)?;
-        let is_small = BYTES_MAX - budget.available_permits() <= RESERVED_BYTES;
-        let shared = (!is_small).then(|| Arc::clone(&self.shared).try_acquire_many_owned(bytes));
-        let shared = shared.transpose().map_err(full)?;
-        match replies.try_send(QueuedReply { reply, _permit: permit, _shared: shared }) {
+        let bytes = REPLY_OVERHEAD_BYTES + prost::Message::encoded_len(&reply);
+        let bytes = u32::try_from(bytes.min(INBOX_BYTES_MAX)).unwrap_or(u32::MAX);
+        let on_full = |_| self.drop_reply();
+        let permit = Arc::clone(&budget).try_acquire_many_owned(bytes).map_err(on_full)?;
+        let is_small = INBOX_BYTES_MAX - budget.available_permits() <= RESERVED_BYTES;
+        let shared = (!is_small).then(|| Arc::clone(&self.shared_budget).try_acquire_many_owned(bytes));
+        let shared = shared.transpose().map_err(on_full)?;
+        match replies.try_send(QueuedReply { reply, _permit: permit, _shared_permit: shared }) {
             Ok(()) => Ok(()),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(self.full()),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(self.drop_reply()),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(no_inbox()),
         }
     }
 
-    fn full(&self) -> Refusal {
+    fn drop_reply(&self) -> Refusal {
         self.metrics.reply_dropped();
         let text = "reply dropped: the requester's inbox or the node's shared inbox space is full, because clients are not reading their replies";
         Refusal::new(Reason::Overloaded, text)
     }
 
     fn lock(&self) -> MutexGuard<'_, InboxTable> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for InboxReceiver {
     fn drop(&mut self) {
-        let mut open = self.inboxes.lock();
-        if open.by_id.get(&self.id).is_some_and(|inbox| inbox.number == self.number) {
-            open.by_id.remove(&self.id);
+        let mut table = self.inboxes.lock();
+        if table.by_id.get(&self.id).is_some_and(|inbox| inbox.number == self.number) {
+            table.by_id.remove(&self.id);
         }
     }
 }

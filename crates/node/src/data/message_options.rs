@@ -4,7 +4,8 @@ use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::{Millis, Refusal};
 use quorate_wire::MessageView;
 
-/// Returns the options for publishing a message: the routing options, the message ID and the tombstone flag.
+/// Returns the options for publishing a message: the routing options, the message ID, and whether the message is a
+/// *tombstone* (a key without a payload, which deletes the key from a compacted topic).
 ///
 /// # Errors
 /// As [`routing_options`].
@@ -17,8 +18,8 @@ pub(crate) fn publish_options(view: &MessageView<'_>) -> Result<MessageOptions, 
 /// Returns the options that apply whenever a message is routed to a subscription.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the priority is out of range. The state machine validates the other options, because that
-/// needs its time.
+/// `INVALID_ARGUMENT` if the priority is out of range. The state machine validates the other options, because those
+/// checks need the log time.
 pub(crate) fn routing_options(view: &MessageView<'_>) -> Result<MessageOptions, Refusal> {
     let (max, asked) = (MessageOptions::PRIORITY_MAX, view.priority);
     let priority = u8::try_from(asked)

@@ -8,18 +8,20 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const SHARES: u64 = 4;
 
 /// macOS reports an unlimited maximum, but grants no more than this (`OPEN_MAX`).
-const UNLIMITED: u64 = 10_240;
+const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// Raises the soft limit on open files to the hard limit, because shells and some container runtimes start with 1,024.
 /// Returns the resulting limit.
 pub(super) fn raise_limit() -> u64 {
-    let given = getrlimit(Resource::Nofile);
-    let most = given.maximum.unwrap_or_else(|| given.current.map_or(UNLIMITED, |now| now.max(UNLIMITED)));
-    match setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..given }) {
-        Ok(()) => most,
+    let limits = getrlimit(Resource::Nofile);
+    let hard_limit = limits
+        .maximum
+        .unwrap_or_else(|| limits.current.map_or(MACOS_OPEN_MAX, |now| now.max(MACOS_OPEN_MAX)));
+    match setrlimit(Resource::Nofile, Rlimit { current: Some(hard_limit), ..limits }) {
+        Ok(()) => hard_limit,
         Err(error) => {
             tracing::warn!(%error, "cannot raise the open file limit");
-            given.current.unwrap_or(UNLIMITED)
+            limits.current.unwrap_or(MACOS_OPEN_MAX)
         }
     }
 }

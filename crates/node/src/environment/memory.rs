@@ -27,13 +27,13 @@ pub(super) struct SystemMemory {
 
 impl SystemMemory {
     fn limit_bytes(&self) -> u64 {
-        let mut known = self.limit.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.is_none_or(|(at, _)| at.elapsed() >= LIMIT_REFRESH_INTERVAL)
+        let mut cached = self.limit.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.is_none_or(|(read_at, _)| read_at.elapsed() >= LIMIT_REFRESH_INTERVAL)
             && let Some(bytes) = lowest_limit()
         {
-            *known = Some((Instant::now(), bytes));
+            *cached = Some((Instant::now(), bytes));
         }
-        known.map_or(0, |(_, bytes)| bytes)
+        cached.map_or(0, |(_, bytes)| bytes)
     }
 }
 
@@ -66,14 +66,14 @@ fn trim() {}
 /// Returns the lowest of the host's memory and the limits of this process's control groups. Returns `None` if the files
 /// cannot be read, because the open file limit is reached or the system is not Linux.
 fn lowest_limit() -> Option<u64> {
-    let machine = read_proc_field("/proc/meminfo", "MemTotal:")?;
+    let host_bytes = read_proc_field("/proc/meminfo", "MemTotal:")?;
     let groups = match fs::read_to_string("/proc/self/cgroup") {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return None,
         groups => groups.unwrap_or_default(),
     };
     let limits =
         limit_files(&groups).into_iter().filter_map(|file| parse_limit(&fs::read_to_string(file).ok()?));
-    limits.chain([machine]).min()
+    limits.chain([host_bytes]).min()
 }
 
 fn read_proc_field(file: &str, name: &str) -> Option<u64> {
@@ -106,8 +106,8 @@ fn limit_files(groups: &str) -> Vec<PathBuf> {
             }
             _ => continue,
         };
-        let own = Path::new(path.trim_start_matches('/')).ancestors();
-        files.extend(own.map(|part| root.join(part).join(file)));
+        let cgroup_paths = Path::new(path.trim_start_matches('/')).ancestors();
+        files.extend(cgroup_paths.map(|part| root.join(part).join(file)));
     }
     files
 }

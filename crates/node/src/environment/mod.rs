@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub struct Environment {
     /// The data directory: log segments, snapshots, identity.
     pub disk: Arc<dyn Disk>,
-    /// Opens the ordered store of rows in that directory.
+    /// Opens the key-value store in the data directory that holds the state machines' checkpoints.
     pub store: Arc<dyn OpenStore>,
     /// Binds the listen addresses.
     pub listen: Arc<dyn Listen>,

@@ -28,8 +28,8 @@ impl Clock for SystemClock {
     )]
     fn now(&self) -> Millis {
         // A clock before 1970 is wrong anyway, so treat it as 1970.
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Millis::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Millis::new(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
     }
 }
 

@@ -22,9 +22,9 @@ use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
 
 /// Maximum number of messages per scan, so that other subscriptions do not wait long.
-const STEP_MESSAGES_MAX: u64 = 10_000;
+const SCAN_MESSAGES_MAX: u64 = 10_000;
 /// Maximum bytes per scan. A step also ends after the scan with which its total reaches this size.
-const STEP_BYTES_MAX: usize = 4 << 20;
+const READ_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of scans that are proposed together.
 const STEP_SCANS_MAX: usize = 64;
 
@@ -34,32 +34,32 @@ pub(crate) struct Backfill {
     messages: Arc<dyn MessageSource>,
     reader: MessageReader,
     /// True while a subscription waits for a scan.
-    scans: watch::Receiver<bool>,
+    scan_pending: watch::Receiver<bool>,
     /// The topic and subscription of the last scan. The next step continues after them.
-    after: Option<(TopicId, SubscriptionId)>,
+    last_scan: Option<(TopicId, SubscriptionId)>,
 }
 
 impl Backfill {
     pub(crate) fn new(group: &Group, messages: Arc<dyn MessageSource>) -> Self {
         let reader = MessageReader::new(Arc::clone(&messages));
-        Self { group: group.clone(), messages, reader, scans: group.scan_pending(), after: None }
+        Self { group: group.clone(), messages, reader, scan_pending: group.scan_pending(), last_scan: None }
     }
 }
 
 impl BlockWork for Backfill {
     async fn ready(&mut self) -> Result<(), RecvError> {
-        self.scans.wait_for(|waits| *waits).await.map(drop)
+        self.scan_pending.wait_for(|is_pending| *is_pending).await.map(drop)
     }
 
     async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        let scans = self.group.read(|m| m.shard().map(|shard| shard.scans(self.after, STEP_SCANS_MAX)));
-        let (mut proposals, mut read) = (Vec::new(), 0);
+        let scans = self.group.read(|m| m.shard().map(|shard| shard.scans(self.last_scan, STEP_SCANS_MAX)));
+        let (mut proposals, mut bytes_read) = (Vec::new(), 0);
         for scan in scans.unwrap_or_default() {
-            self.after = Some((scan.topic, scan.subscription));
+            self.last_scan = Some((scan.topic, scan.subscription));
             let result = run_scan(&*self.messages, &mut self.reader, scan).await?;
-            read += result.bytes;
+            bytes_read += result.bytes;
             proposals.push(Proposal { op: result.op, fragment: Rope::new() });
-            if read >= STEP_BYTES_MAX {
+            if bytes_read >= READ_BYTES_MAX {
                 break;
             }
         }
@@ -89,8 +89,8 @@ async fn run_scan(
     scan: Scan,
 ) -> Result<ScanResult, Refusal> {
     let Scan { topic, subscription, version, from, to, selectors } = scan;
-    let count = (to - from).min(STEP_MESSAGES_MAX);
-    let range = reader.read(topic, from, count, STEP_BYTES_MAX).await?;
+    let count = (to - from).min(SCAN_MESSAGES_MAX);
+    let range = reader.read(topic, from, count, READ_BYTES_MAX).await?;
     let mut matches: Vec<Match> = Vec::new();
     for run in &range.runs {
         for (offset, message) in (run.first()..).zip(&run.run.messages) {
@@ -200,7 +200,7 @@ mod tests {
         run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan).await.map(|result| result.op)
     }
 
-    fn route_op(from: u64, to: u64, matches: &[(u64, u64)]) -> Op {
+    fn backfill_op(from: u64, to: u64, matches: &[(u64, u64)]) -> Op {
         let options = MessageOptions::default();
         let found = |(offset, count): &(u64, u64)| Match { offset: *offset, count: *count, options };
         let matches = matches.iter().map(found).collect();
@@ -212,9 +212,9 @@ mod tests {
     async fn consecutive_matching_messages_form_one_match() {
         let replica = Fake::new(["a.x", "b", "c", "b", "c"]);
         let scan_with = |filters: &'static [&str], range| scan_with(Arc::clone(&replica), filters, range);
-        assert_eq!(scan_with(&["a.*", "b"], (10, 15)).await, Ok(route_op(10, 15, &[(10, 2), (13, 1)])));
-        assert_eq!(scan_with(&["b"], (11, 13)).await, Ok(route_op(11, 13, &[(11, 1)])));
-        assert_eq!(scan_with(&["d"], (10, 15)).await, Ok(route_op(10, 15, &[])));
+        assert_eq!(scan_with(&["a.*", "b"], (10, 15)).await, Ok(backfill_op(10, 15, &[(10, 2), (13, 1)])));
+        assert_eq!(scan_with(&["b"], (11, 13)).await, Ok(backfill_op(11, 13, &[(11, 1)])));
+        assert_eq!(scan_with(&["d"], (10, 15)).await, Ok(backfill_op(10, 15, &[])));
     }
 
     fn dead_letter() -> Provenance {
@@ -235,8 +235,8 @@ mod tests {
         let block = Fake::new(["a.x", "b", "c", "b", "c"]).block.clone();
         let replica = Arc::new(Fake { block, dead_letter: Some(dead_letter()) });
         let scan_with = |filters: &'static [&str]| scan_with(Arc::clone(&replica), filters, (10, 15));
-        assert_eq!(scan_with(&["packing"]).await, Ok(route_op(10, 15, &[(10, 5)])));
-        assert_eq!(scan_with(&["b"]).await, Ok(route_op(10, 15, &[])));
+        assert_eq!(scan_with(&["packing"]).await, Ok(backfill_op(10, 15, &[(10, 5)])));
+        assert_eq!(scan_with(&["b"]).await, Ok(backfill_op(10, 15, &[])));
     }
 
     #[tokio::test]
@@ -270,13 +270,13 @@ mod tests {
             }
         };
         let both = &[("k", "v"), ("j", "w")];
-        assert_eq!(scan_with(MatchRule::All, both, None).await, Ok(route_op(10, 15, &[(10, 1)])));
-        assert_eq!(scan_with(MatchRule::Any, both, None).await, Ok(route_op(10, 15, &[(10, 2)])));
+        assert_eq!(scan_with(MatchRule::All, both, None).await, Ok(backfill_op(10, 15, &[(10, 1)])));
+        assert_eq!(scan_with(MatchRule::Any, both, None).await, Ok(backfill_op(10, 15, &[(10, 2)])));
         let reason = &[("quorate-dead-letter-reason", "rejected")];
-        assert_eq!(scan_with(MatchRule::Any, reason, None).await, Ok(route_op(10, 15, &[])));
+        assert_eq!(scan_with(MatchRule::Any, reason, None).await, Ok(backfill_op(10, 15, &[])));
         assert_eq!(
             scan_with(MatchRule::Any, reason, Some(dead_letter())).await,
-            Ok(route_op(10, 15, &[(10, 5)]))
+            Ok(backfill_op(10, 15, &[(10, 5)]))
         );
     }
 

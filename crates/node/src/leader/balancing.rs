@@ -1,4 +1,4 @@
-//! Balances the leadership of shards across the nodes.
+//! Balances the leadership of shards across the nodes. A *handover* is a transfer of Raft leadership.
 //!
 //! Every shard has a preferred leader among its nodes. The preference depends only on the namespace and the shard's
 //! nodes, not on the current leaders, so that handovers do not trigger each other. A leader hands over when the
@@ -27,12 +27,12 @@ pub(crate) struct Balancer {
 }
 
 impl Balancer {
-    /// Hands the group over if its preferred leader is another node that is able to lead. `since` is the start of this
-    /// term or the time of the last attempt, and is updated by an attempt.
-    pub(crate) async fn balance(&self, group: &Group, since: &mut Instant) {
+    /// Hands the group over if its preferred leader is another node that is able to lead. `wait_start` is the start of
+    /// this term or the time of the last attempt, and is updated by an attempt.
+    pub(crate) async fn balance(&self, group: &Group, wait_start: &mut Instant) {
         let Handover { me, state, liveness } = &self.handover;
         // Wait after an election: consumers and publishers have only just found the new leader.
-        if since.elapsed() < liveness.session_timeout() / 2 {
+        if wait_start.elapsed() < liveness.session_timeout() / 2 {
             return;
         }
         let Some(preferred) = state.read(|system| preferred_leader(system, group.id())).flatten() else {
@@ -42,10 +42,10 @@ impl Balancer {
         {
             return;
         }
-        *since = Instant::now();
+        *wait_start = Instant::now();
         simulation::reached("leadership transferred to the preferred node");
         tracing::info!(group = %group.id(), node = %preferred, "handing over leadership to the preferred node");
-        self.handover.to(group, |voter| voter.node == preferred).await;
+        self.handover.to_matching(group, |voter| voter.node == preferred).await;
     }
 
     /// Hands the group over if this node has a shortage (low disk, high memory or a slow disk) and another voter has
@@ -70,7 +70,7 @@ impl Balancer {
         }
         simulation::reached("leader handed over for a shortage");
         tracing::warn!(group = %group.id(), ?short, "this node has a resource shortage: handing over leadership");
-        self.handover.to(group, |voter| can_lead(voter.node)).await;
+        self.handover.to_matching(group, |voter| can_lead(voter.node)).await;
     }
 
     /// Returns whether a node is fit to lead: it is a live voter, is not leaving or draining, has caught up, has no
@@ -84,15 +84,15 @@ impl Balancer {
         liveness.heard_within(node, liveness.session_timeout() / 4)
             && state.read(|system| !system.is_leaving(node)) == Some(true)
             && !state.is_draining(node)
-            && !status.members.changing
+            && !status.members.is_changing
             && is_caught_up(&status, *voter)
-            && !self.pressure.is_short(node)
+            && !self.pressure.has_shortage(node)
             && !self.leader_clock.is_skewed(&voters, *me, node)
     }
 }
 
-/// Returns a group's preferred leader. Returns `None` for the cluster's only single-shard namespace, because moving its
-/// leader balances nothing.
+/// Returns a group's preferred leader. Returns `None` if the group's namespace has one shard and is the only such
+/// namespace, because moving that leader balances nothing.
 pub(crate) fn preferred_leader(system: &System, group: GroupId) -> Option<NodeId> {
     let namespaces: Vec<_> =
         system.namespaces().into_iter().map(|namespace| (namespace.id.get(), namespace.groups)).collect();
@@ -103,10 +103,12 @@ pub(crate) fn preferred_leader(system: &System, group: GroupId) -> Option<NodeId
 /// groups.
 fn round_robin(namespaces: &[(u64, Vec<GroupId>)], group: GroupId, nodes: &[NodeId]) -> Option<NodeId> {
     let (id, groups) = namespaces.iter().find(|(_, groups)| groups.contains(&group))?;
-    let shard = groups.iter().position(|of| *of == group)?;
-    let alone = groups.len() == 1 && namespaces.iter().filter(|(_, groups)| groups.len() == 1).count() < 2;
-    let turn = id.wrapping_add(shard as u64).checked_rem(nodes.len() as u64).filter(|_| !alone)?;
-    nodes.get(usize::try_from(turn).ok()?).copied()
+    let shard = groups.iter().position(|other| *other == group)?;
+    let is_only_unsharded =
+        groups.len() == 1 && namespaces.iter().filter(|(_, groups)| groups.len() == 1).count() < 2;
+    let index =
+        id.wrapping_add(shard as u64).checked_rem(nodes.len() as u64).filter(|_| !is_only_unsharded)?;
+    nodes.get(usize::try_from(index).ok()?).copied()
 }
 
 #[cfg(test)]

@@ -3,6 +3,9 @@
 //! The state machine never reads message bodies, so the leader reads them: to find the messages that match a new
 //! subscription, to copy the messages that compaction retains, and to merge small blocks. The leader proposes the
 //! result. The state machine accepts it only if the data that the leader read has not changed since.
+//!
+//! A *block* holds the message payloads of one log entry, and a *fragment* is one part of a block. A *step* is one
+//! bounded round of reading and proposing.
 
 use crate::data::gateway::Gateway;
 use bytes::{Bytes, BytesMut};
@@ -44,9 +47,9 @@ pub(crate) struct Proposal {
 
 /// Appends messages as one fragment, and returns the fragment's size in bytes.
 pub(super) fn append_fragment(fragments: &mut BytesMut, bodies: &[Bytes]) -> u32 {
-    let before = fragments.len();
+    let start_len = fragments.len();
     block::append_fragment(fragments, bodies);
-    u32::try_from(fragments.len() - before).unwrap_or(u32::MAX)
+    u32::try_from(fragments.len() - start_len).unwrap_or(u32::MAX)
 }
 
 /// Background work that reads stored messages and proposes operations about them, one bounded step at a time.
@@ -63,8 +66,8 @@ pub(crate) trait BlockWork {
     /// When a block cannot be read. The step is repeated.
     fn step(&mut self) -> impl Future<Output = Result<Vec<Proposal>, Refusal>> + Send;
 
-    /// Returns how long to wait before the next step. `proposed` is true if the last step proposed anything.
-    fn pause(&mut self, proposed: bool) -> Duration;
+    /// Returns how long to wait before the next step. `has_proposed` is true if the last step proposed anything.
+    fn pause(&mut self, has_proposed: bool) -> Duration;
 }
 
 /// Runs steps until the term ends. Never returns: the caller drops this future when the term ends.
@@ -73,7 +76,7 @@ pub(crate) async fn run(mut work: impl BlockWork, gateway: &Gateway, term: &Term
         // Reading takes the state machine's lock. Yield so that entries can be applied between steps.
         yield_now().await;
         let pause = match step(&mut work, gateway, &term.group).await {
-            Ok(proposed) => work.pause(proposed),
+            Ok(has_proposed) => work.pause(has_proposed),
             Err(refusal) => {
                 tracing::debug!(group = %term.group.id(), %refusal, "background work on stored messages failed: retrying");
                 RETRY_AFTER
@@ -88,9 +91,9 @@ pub(crate) async fn run(mut work: impl BlockWork, gateway: &Gateway, term: &Term
 
 async fn step(work: &mut impl BlockWork, gateway: &Gateway, group: &Group) -> Result<bool, Refusal> {
     let proposals = work.step().await?;
-    let proposed = !proposals.is_empty();
+    let has_proposed = !proposals.is_empty();
     let proposals =
         proposals.into_iter().map(|p| gateway.propose_with_fragment(group.id(), p.op, p.fragment));
     futures::future::join_all(proposals).await.into_iter().try_for_each(|answer| answer.map(drop))?;
-    Ok(proposed)
+    Ok(has_proposed)
 }

@@ -4,6 +4,9 @@
 //! copies the needed messages into a new entry, a few entries at a time, so that the old entries can be deleted. It
 //! starts when that frees enough bytes. If retention or a backfill still needs the old entries, it tries again later.
 //! Once an hour it also rewrites the blocks that keep expired tombstones on disk, however little that frees.
+//!
+//! A *tombstone* is a message that deletes its key. A *block* holds a topic's payloads in one entry, and a *run* is
+//! consecutive messages of a block. A *step* copies a bounded amount and makes one proposal.
 
 use super::block_work::{BlockWork, Proposal, STEP_BYTES_MAX, append_fragment};
 use crate::cluster::leader_clock::LeaderClock;
@@ -27,7 +30,7 @@ const STEP_RUNS_MAX: usize = 10_000;
 /// retained for a long time anyway.
 const TOMBSTONE_SEARCH_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The delay when the old entries are still needed, and between two steps that rewrite tombstones.
-const RETRY_HELD_AFTER: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The compaction of one group during one term.
 pub(crate) struct Compaction {
@@ -36,12 +39,12 @@ pub(crate) struct Compaction {
     leader_clock: LeaderClock,
     /// Compaction starts when it can free at least this many bytes.
     bytes_min: u64,
-    compactable: watch::Receiver<u64>,
+    compactable_bytes: watch::Receiver<u64>,
     /// The bytes that could be freed before the current step. `None` during a search for tombstones.
     freeable_before: Option<u64>,
-    tombstones_at: Instant,
+    tombstone_search_at: Instant,
     /// The index of the last examined entry. The next step continues after it.
-    after: Option<u64>,
+    last_examined: Option<u64>,
 }
 
 impl Compaction {
@@ -56,10 +59,10 @@ impl Compaction {
             messages,
             leader_clock,
             bytes_min,
-            compactable: group.compactable_bytes(),
+            compactable_bytes: group.compactable_bytes(),
             freeable_before: None,
-            tombstones_at: Instant::now() + RETRY_HELD_AFTER,
-            after: None,
+            tombstone_search_at: Instant::now() + RETRY_AFTER,
+            last_examined: None,
         }
     }
 }
@@ -67,10 +70,12 @@ impl Compaction {
 impl BlockWork for Compaction {
     async fn ready(&mut self) -> Result<(), RecvError> {
         let min = self.bytes_min.max(1);
-        let freeable = timeout_at(self.tombstones_at, self.compactable.wait_for(|bytes| *bytes >= min)).await;
+        let freeable =
+            timeout_at(self.tombstone_search_at, self.compactable_bytes.wait_for(|bytes| *bytes >= min))
+                .await;
         let freeable = freeable.ok().map(|bytes| bytes.map(|bytes| *bytes)).transpose()?;
         // Search for tombstones on schedule, even if there are always bytes to free.
-        self.freeable_before = freeable.filter(|_| Instant::now() < self.tombstones_at);
+        self.freeable_before = freeable.filter(|_| Instant::now() < self.tombstone_search_at);
         Ok(())
     }
 
@@ -79,17 +84,20 @@ impl BlockWork for Compaction {
         let wall = self.leader_clock.wall();
         let find_blocks = |m: &Machine| {
             m.shard().map(|shard| match self.freeable_before {
-                None => (shard.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)), self.after),
-                Some(_) => shard.compactable_blocks(self.after, STEP_ENTRIES_MAX, m.now()),
+                None => (
+                    shard.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)),
+                    self.last_examined,
+                ),
+                Some(_) => shard.compactable_blocks(self.last_examined, STEP_ENTRIES_MAX, m.now()),
             })
         };
         let (blocks, last) = self.group.read(find_blocks).unwrap_or_default();
-        self.after = last;
+        self.last_examined = last;
         let mut batch = CompactionBatch::new(Arc::clone(&self.messages));
         for block in blocks {
             if batch.is_full(&block) {
                 // The next step begins with this entry.
-                self.after = block.index.checked_sub(1);
+                self.last_examined = block.index.checked_sub(1);
                 break;
             }
             batch.add(block).await?;
@@ -97,14 +105,14 @@ impl BlockWork for Compaction {
         Ok(batch.into_proposal().into_iter().collect())
     }
 
-    fn pause(&mut self, proposed: bool) -> Duration {
+    fn pause(&mut self, has_proposed: bool) -> Duration {
         match self.freeable_before {
             None => {
-                let wait = if proposed { RETRY_HELD_AFTER } else { TOMBSTONE_SEARCH_INTERVAL };
-                self.tombstones_at = Instant::now() + wait;
+                let wait = if has_proposed { RETRY_AFTER } else { TOMBSTONE_SEARCH_INTERVAL };
+                self.tombstone_search_at = Instant::now() + wait;
                 Duration::ZERO
             }
-            Some(before) if *self.compactable.borrow() >= before => RETRY_HELD_AFTER,
+            Some(before) if *self.compactable_bytes.borrow() >= before => RETRY_AFTER,
             Some(_) => Duration::ZERO,
         }
     }
@@ -115,37 +123,42 @@ pub(super) struct CompactionBatch {
     blocks: Vec<CompactedBlock>,
     /// The encoded messages of all blocks.
     fragments: BytesMut,
-    runs: usize,
+    run_count: usize,
     reader: BlockReader,
 }
 
 impl CompactionBatch {
     pub(super) fn new(messages: Arc<dyn MessageSource>) -> Self {
-        Self { blocks: Vec::new(), fragments: BytesMut::new(), runs: 0, reader: BlockReader::new(messages) }
+        Self {
+            blocks: Vec::new(),
+            fragments: BytesMut::new(),
+            run_count: 0,
+            reader: BlockReader::new(messages),
+        }
     }
 
     pub(super) fn is_full(&self, next: &CompactableBlock) -> bool {
         let bytes = self.fragments.len() as u64 + next.bytes;
-        let over = bytes > STEP_BYTES_MAX || self.runs + next.slices.len() > STEP_RUNS_MAX;
-        over && !self.blocks.is_empty()
+        let exceeds_limit = bytes > STEP_BYTES_MAX || self.run_count + next.slices.len() > STEP_RUNS_MAX;
+        exceeds_limit && !self.blocks.is_empty()
     }
 
     /// Reads the needed messages of a block. Skips a block that was deleted in the meantime.
     pub(super) async fn add(&mut self, block: CompactableBlock) -> Result<(), Refusal> {
         let CompactableBlock { topic, first, index, unsettled, slices, .. } = block;
-        let (mut runs, begin) = (Vec::with_capacity(slices.len()), self.fragments.len());
+        let (mut runs, start_len) = (Vec::with_capacity(slices.len()), self.fragments.len());
         for mut slice in slices {
             if simulation::bug_enabled("compaction copies the wrong message") {
                 slice.slot = 0;
             }
             let Some(bodies) = self.reader.bodies(&slice).await? else {
-                self.fragments.truncate(begin);
+                self.fragments.truncate(start_len);
                 return Ok(());
             };
             let fragment_bytes = append_fragment(&mut self.fragments, &bodies);
             runs.push(RetainedRun { offset: slice.offset, count: slice.count, fragment_bytes });
         }
-        self.runs += runs.len() + unsettled.len();
+        self.run_count += runs.len() + unsettled.len();
         self.blocks.push(CompactedBlock { topic, first, index, runs, unsettled });
         Ok(())
     }

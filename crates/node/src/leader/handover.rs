@@ -21,18 +21,18 @@ pub(crate) struct Handover {
 impl Handover {
     /// Asks the voter that has the most entries to take over. Does nothing if this node is the only voter.
     pub(crate) async fn to_any(&self, group: &Group) {
-        self.to(group, |_| true).await;
+        self.to_matching(group, |_| true).await;
     }
 
     /// Asks the best voter that passes the filter to take over. A silent or draining node is chosen only if there is no
     /// other.
-    pub(crate) async fn to(&self, group: &Group, wanted: impl Fn(&Voter) -> bool) {
+    pub(crate) async fn to_matching(&self, group: &Group, is_eligible: impl Fn(&Voter) -> bool) {
         let status = group.status();
-        let others = status.members.voters.iter().filter(|v| v.node != self.me && wanted(v));
-        let alive = |v: &Voter| self.liveness.heard_within(v.node, self.liveness.session_timeout() / 2);
+        let others = status.members.voters.iter().filter(|v| v.node != self.me && is_eligible(v));
+        let is_alive = |v: &Voter| self.liveness.heard_within(v.node, self.liveness.session_timeout() / 2);
         let best = others.max_by_key(|v| {
-            let stays = !self.state.is_draining(v.node);
-            (alive(v) && stays, alive(v), status.matched.get(v).copied().flatten())
+            let is_staying = !self.state.is_draining(v.node);
+            (is_alive(v) && is_staying, is_alive(v), status.matched.get(v).copied().flatten())
         });
         if let Some(voter) = best
             && let Err(error) = group.transfer_leader(*voter).await
@@ -45,5 +45,5 @@ impl Handover {
 /// Whether a replica has nearly all entries that the leader has.
 pub(crate) fn is_caught_up(status: &GroupStatus, voter: Voter) -> bool {
     let matched = status.matched.get(&voter).copied().flatten();
-    matched.is_some_and(|at| at + CAUGHT_UP_ENTRIES >= status.last.unwrap_or_default())
+    matched.is_some_and(|index| index + CAUGHT_UP_ENTRIES >= status.last_index.unwrap_or_default())
 }

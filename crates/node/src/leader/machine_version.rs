@@ -32,5 +32,5 @@ pub(crate) async fn raise(group: &Group, gateway: &Gateway, liveness: &Liveness)
 /// Returns the newest version that a node supports, or `None` if it has sent no recent heartbeat.
 fn supported_by(liveness: &Liveness, node: NodeId) -> Option<u32> {
     let heartbeat = liveness.last_heartbeat(node)?;
-    (heartbeat.at.elapsed() < liveness.session_timeout()).then_some(heartbeat.machine_version)
+    (heartbeat.received_at.elapsed() < liveness.session_timeout()).then_some(heartbeat.machine_version)
 }

@@ -1,8 +1,8 @@
-//! Reconciles a group's Raft membership with its placement in group 0.
+//! Reconciles a group's Raft membership with its placement in the system group (group 0).
 //!
-//! Group 0 records which nodes should be a group's voters, and the current incarnation of each node. The leader adds
-//! missing nodes as learners, and promotes them when they have caught up. It makes one change at a time, so that the
-//! group always keeps enough live voters.
+//! Group 0 records which nodes should be a group's voters, and the current *incarnation* of each node, which changes
+//! when the node loses its disk. The leader adds missing nodes as learners, and promotes them when they have caught up.
+//! It makes one change at a time, so that the group always keeps enough live voters.
 
 use super::handover::{Handover, is_caught_up};
 use crate::cluster::state::ClusterState;
@@ -39,9 +39,9 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
     }
     let Some(step) = next_step(group, state) else { return false };
     let outcome = match step {
-        Step::Members(Change::AddLearner(r)) => {
-            tracing::info!(group = %group.id(), voter = %r.voter(), "adding a learner");
-            group.add_learner(r.voter(), r.peer_address).await
+        Step::Members(Change::AddLearner(record)) => {
+            tracing::info!(group = %group.id(), voter = %record.voter(), "adding a learner");
+            group.add_learner(record.voter(), record.peer_address).await
         }
         Step::Members(Change::SetVoters(voters)) => {
             let (me, members) = (gateway.me(), group.members());
@@ -50,7 +50,7 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
                 // without a leader.
                 tracing::info!(group = %group.id(), "handing over leadership: this node stops voting in the group");
                 simulation::reached("leader handed over because its vote goes");
-                handover.to(group, |voter| voters.contains(voter)).await;
+                handover.to_matching(group, |voter| voters.contains(voter)).await;
                 return false;
             }
             tracing::info!(group = %group.id(), ?voters, "changing the voters");
@@ -69,18 +69,19 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
 /// Returns the next change according to this node's replica of group 0, or `None` if the membership is as desired.
 fn next_step(group: &Group, state: &ClusterState) -> Option<Step> {
     let members = group.members();
-    let wanted = desired_members(state, group.id(), &members.voting_nodes())?;
+    let desired = desired_members(state, group.id(), &members.voting_nodes())?;
     let status = group.status();
-    let change = next_change(&members.voters, &members.learners, members.changing, &wanted, |v| {
+    let change = next_change(&members.voters, &members.learners, members.is_changing, &desired, |v| {
         is_caught_up(&status, v)
     });
-    let moved = || {
-        wanted.voters.iter().chain(&wanted.learners).find_map(|r| {
-            let known = members.addresses.get(&r.voter())?;
-            (*known != r.peer_address).then(|| Step::Address(r.voter(), r.peer_address.clone()))
+    let address_change = || {
+        desired.voters.iter().chain(&desired.learners).find_map(|record| {
+            let address = members.addresses.get(&record.voter())?;
+            (*address != record.peer_address)
+                .then(|| Step::Address(record.voter(), record.peer_address.clone()))
         })
     };
-    change.map(Step::Members).or_else(moved)
+    change.map(Step::Members).or_else(address_change)
 }
 
 /// Returns a group's desired membership. Every node has a replica of group 0, so that it knows all placements, but only
@@ -92,8 +93,8 @@ fn desired_members(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> O
         } else {
             system.voters_of(group)?.to_vec()
         };
-        let votes = |r: &NodeRecord| voters.contains(&r.node);
-        let (voters, others): (Vec<_>, Vec<_>) = system.nodes().into_iter().partition(votes);
+        let is_voter = |r: &NodeRecord| voters.contains(&r.node);
+        let (voters, others): (Vec<_>, Vec<_>) = system.nodes().into_iter().partition(is_voter);
         let learners = if group == GroupId::SYSTEM { others } else { Vec::new() };
         Some(DesiredMembers { voters, learners })
     })?
@@ -126,43 +127,43 @@ pub(crate) struct DesiredMembers {
 /// than before, nor an even number for long. The exception is a node that lost its disk: its new incarnation replaces
 /// the old one without waiting for other learners, because the old one is gone.
 ///
-/// `changing` is true while a change of voters is in progress. `is_caught_up` returns whether a learner has nearly all of
-/// the leader's entries.
+/// `is_changing` is true while a change of voters is in progress. `has_caught_up` returns whether a learner has nearly
+/// all of the leader's entries.
 #[must_use]
 pub(crate) fn next_change(
     voters: &BTreeSet<Voter>,
     learners: &BTreeSet<Voter>,
-    changing: bool,
-    wanted: &DesiredMembers,
-    caught_up: impl Fn(Voter) -> bool,
+    is_changing: bool,
+    desired: &DesiredMembers,
+    has_caught_up: impl Fn(Voter) -> bool,
 ) -> Option<Change> {
     let is_known = |r: &&NodeRecord| voters.contains(&r.voter()) || learners.contains(&r.voter());
-    if let Some(missing) = wanted.voters.iter().find(|r| !is_known(r)) {
+    if let Some(missing) = desired.voters.iter().find(|r| !is_known(r)) {
         return Some(Change::AddLearner(missing.clone()));
     }
-    let target: BTreeSet<Voter> = wanted.voters.iter().map(NodeRecord::voter).collect();
-    let ready = |v: &Voter| voters.contains(v) || (learners.contains(v) && caught_up(*v));
-    if !target.is_empty() && target.iter().all(ready) && (changing || target != *voters) {
+    let target: BTreeSet<Voter> = desired.voters.iter().map(NodeRecord::voter).collect();
+    let is_ready = |v: &Voter| voters.contains(v) || (learners.contains(v) && has_caught_up(*v));
+    if !target.is_empty() && target.iter().all(is_ready) && (is_changing || target != *voters) {
         return Some(Change::SetVoters(target));
     }
     let is_new_incarnation =
-        |v: &&Voter| !voters.contains(*v) && voters.iter().any(|old| old.node == v.node) && ready(v);
+        |v: &&Voter| !voters.contains(*v) && voters.iter().any(|old| old.node == v.node) && is_ready(v);
     if let Some(voter) = target.iter().find(is_new_incarnation) {
         let others = voters.iter().filter(|v| v.node != voter.node).copied();
         return Some(Change::SetVoters(others.chain([*voter]).collect()));
     }
     // Finish a change that an earlier leader started. Until it is finished, commits also need a majority of the old
     // voters, one of which may be dead.
-    let replaced =
+    let is_replaced =
         |v: &Voter| !target.contains(v) && target.iter().any(|t| t.node == v.node && voters.contains(t));
-    if changing || voters.iter().any(replaced) {
-        return Some(Change::SetVoters(voters.iter().filter(|v| !replaced(v)).copied().collect()));
+    if is_changing || voters.iter().any(is_replaced) {
+        return Some(Change::SetVoters(voters.iter().filter(|v| !is_replaced(v)).copied().collect()));
     }
-    let is_wanted = |l: &Voter| target.contains(l) || wanted.learners.iter().any(|r| r.voter() == *l);
+    let is_wanted = |l: &Voter| target.contains(l) || desired.learners.iter().any(|r| r.voter() == *l);
     if let Some(extra) = learners.iter().find(|l| !is_wanted(l)) {
         return Some(Change::RemoveLearner(*extra));
     }
-    wanted.learners.iter().find(|r| !is_known(r)).map(|missing| Change::AddLearner(missing.clone()))
+    desired.learners.iter().find(|r| !is_known(r)).map(|missing| Change::AddLearner(missing.clone()))
 }
 
 #[cfg(test)]

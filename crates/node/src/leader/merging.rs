@@ -1,8 +1,11 @@
-//! Merges small blocks to save memory.
+//! Merges small blocks to save memory. A *block* holds a topic's message payloads in one log entry.
 //!
 //! A message that was published alone forms its own block, and every node keeps about 300 bytes in memory per block.
 //! When a group retains very many entries, its leader reads small consecutive blocks and rewrites hundreds of messages
 //! as one block. It starts with the oldest, because messages that will be consumed soon are not worth rewriting.
+//!
+//! The small blocks that make up a merged block are its *parts*. A *step* merges a bounded amount and makes one
+//! proposal.
 
 use super::block_work::{BlockWork, Proposal, STEP_BYTES_MAX, append_fragment};
 use crate::data::delivery::{BlockReader, MessageSource};
@@ -33,46 +36,46 @@ pub(crate) struct BlockMerger {
     parts_min: usize,
     needs_merge: watch::Receiver<bool>,
     /// The topic and offset at which the next step begins. `None` means the first topic.
-    from: Option<(TopicId, u64)>,
+    resume_at: Option<(TopicId, u64)>,
 }
 
 impl BlockMerger {
     /// `entries_min`: [`quorate_consensus::ConsensusOptions::merge_entries_min`].
     pub(crate) fn new(group: &Group, messages: Arc<dyn MessageSource>, entries_min: u64) -> Self {
         let parts_min = usize::try_from(entries_min.clamp(2, PARTS_MIN)).unwrap_or(usize::MAX);
-        Self { group: group.clone(), messages, parts_min, needs_merge: group.needs_merge(), from: None }
+        Self { group: group.clone(), messages, parts_min, needs_merge: group.needs_merge(), resume_at: None }
     }
 }
 
 impl BlockWork for BlockMerger {
     async fn ready(&mut self) -> Result<(), RecvError> {
-        self.needs_merge.wait_for(|is| *is).await.map(drop)
+        self.needs_merge.wait_for(|is_needed| *is_needed).await.map(drop)
     }
 
     async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        let find_blocks = |shard: &Shard| shard.find_small_blocks(self.from, self.parts_min, VISITS_MAX);
-        let (found, next) = self.group.read(|m| m.shard().map(find_blocks)).unwrap_or_default();
-        self.from = next;
+        let find_blocks = |shard: &Shard| shard.find_small_blocks(self.resume_at, self.parts_min, VISITS_MAX);
+        let (candidates, next) = self.group.read(|m| m.shard().map(find_blocks)).unwrap_or_default();
+        self.resume_at = next;
         let mut reader = BlockReader::new(Arc::clone(&self.messages));
-        let mut merged = MergeBatch::default();
-        for small in found {
-            if merged.is_full(&small) {
+        let mut batch = MergeBatch::default();
+        for small in candidates {
+            if batch.is_full(&small) {
                 // The next step begins with this block.
-                self.from = Some((small.topic, small.first));
+                self.resume_at = Some((small.topic, small.first));
                 break;
             }
             let mut bodies = Vec::new();
             for slice in &small.slices {
-                let Some(read) = reader.bodies(slice).await? else { break };
-                bodies.extend(read);
+                let Some(slice_bodies) = reader.bodies(slice).await? else { break };
+                bodies.extend(slice_bodies);
             }
-            merged.add(small, bodies);
+            batch.add(small, bodies);
         }
-        Ok(merged.into_proposal().into_iter().collect())
+        Ok(batch.into_proposal().into_iter().collect())
     }
 
     fn pause(&mut self, _: bool) -> Duration {
-        if self.from.is_none() { REPEAT_AFTER } else { Duration::ZERO }
+        if self.resume_at.is_none() { REPEAT_AFTER } else { Duration::ZERO }
     }
 }
 
@@ -82,14 +85,14 @@ struct MergeBatch {
     blocks: Vec<MergedBlock>,
     /// The encoded messages of all blocks.
     fragments: BytesMut,
-    parts: usize,
+    part_count: usize,
 }
 
 impl MergeBatch {
     fn is_full(&self, next: &SmallBlocks) -> bool {
         let bytes = next.bytes.saturating_add(self.fragments.len() as u64);
-        let over = bytes > STEP_BYTES_MAX || self.parts + next.parts.len() > STEP_PARTS_MAX;
-        over && !self.blocks.is_empty()
+        let exceeds_limit = bytes > STEP_BYTES_MAX || self.part_count + next.parts.len() > STEP_PARTS_MAX;
+        exceeds_limit && !self.blocks.is_empty()
     }
 
     /// Adds one merged block. Does nothing if one of its messages was deleted in the meantime.
@@ -103,7 +106,7 @@ impl MergeBatch {
             bodies.reverse();
         }
         let fragment_bytes = append_fragment(&mut self.fragments, &bodies);
-        self.parts += parts.len();
+        self.part_count += parts.len();
         self.blocks.push(MergedBlock { topic, first, parts, fragment_bytes });
     }
 

@@ -1,4 +1,6 @@
 //! Moves groups between nodes, and removes a leaving node from the cluster once it has no groups.
+//!
+//! The system group (group 0) records which nodes hold each group, and which moves are in progress.
 
 use super::cooldown::Cooldown;
 use crate::cluster::liveness::Liveness;
@@ -22,27 +24,28 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct SessionsWithoutReplica(BTreeMap<NodeId, Instant>);
 
 impl SessionsWithoutReplica {
-    /// Compares the sessions with the group's members.
+    /// Records the nodes that now have a session but are not members of the group, and forgets all others.
     pub(crate) fn update(&mut self, group: &Group) {
         let members = group.members();
         let is_member =
             |node: &NodeId| members.voters.iter().chain(&members.learners).any(|m| m.node == *node);
         let sessions = group.read(|m| m.node_sessions());
-        let without: BTreeSet<NodeId> =
+        let non_members: BTreeSet<NodeId> =
             sessions.iter().map(|session| session.node).filter(|node| !is_member(node)).collect();
-        self.0.retain(|node, _| without.contains(node));
-        for node in without {
+        self.0.retain(|node, _| non_members.contains(node));
+        for node in non_members {
             self.0.entry(node).or_insert_with(Instant::now);
         }
     }
 
     /// Returns when the node was first seen without a replica, or `None` if it has one.
-    pub(crate) fn since(&self, node: NodeId) -> Option<Instant> {
+    pub(crate) fn noticed_at(&self, node: NodeId) -> Option<Instant> {
         self.0.get(&node).copied()
     }
 }
 
-/// Moves groups, and removes nodes that have no groups left. Used by the leader of group 0.
+/// Moves groups, and removes nodes that have no groups left. The leader of group 0 starts a move, and the leader of the
+/// moved group reports its end.
 pub(crate) struct GroupMover {
     pub(crate) gateway: Gateway,
     pub(crate) state: ClusterState,
@@ -51,10 +54,10 @@ pub(crate) struct GroupMover {
 }
 
 impl GroupMover {
-    /// Removes a leaving node that has no groups, or else starts the next move. `since` is the start of this term.
-    pub(crate) async fn run_once(&self, system_group: &Group, since: Instant) {
+    /// Removes a leaving node that has no groups, or else starts the next move.
+    pub(crate) async fn run_once(&self, system_group: &Group, term_start: Instant) {
         let session_timeout = self.liveness.session_timeout();
-        if since.elapsed() < session_timeout / 2 {
+        if term_start.elapsed() < session_timeout / 2 {
             return;
         }
         // Read this outside `state.read`, because both lock the same replica.
@@ -70,10 +73,12 @@ impl GroupMover {
             return;
         }
         let me = self.gateway.me().node;
-        let usable = |node: NodeId| node == me || self.liveness.heard_within(node, session_timeout / 4);
+        let is_usable = |node: NodeId| node == me || self.liveness.heard_within(node, session_timeout / 4);
         // Start no move during a drain, which already loads the other nodes.
-        let next =
-            self.state.read(|system| system.drain().is_none().then(|| system.next_move(usable))?).flatten();
+        let next = self
+            .state
+            .read(|system| system.drain().is_none().then(|| system.next_move(is_usable))?)
+            .flatten();
         let Some(next) = next.filter(|_| self.cooldown.try_start(MOVE_INTERVAL)) else { return };
         tracing::info!(group = %next.group, from = ?next.from, to = ?next.to, "moving a group");
         simulation::reached("a group moved");
@@ -83,7 +88,8 @@ impl GroupMover {
         }
     }
 
-    /// Reports to group 0 that a group has arrived on its new nodes. Does not wait: the leader reports it again if that fails.
+    /// Reports to group 0 that a group has arrived on its new nodes. Does not wait: a failed report is repeated by a
+    /// later call.
     pub(crate) fn report_arrival(&self, group: &Group) {
         let id = group.id();
         let Some(to) = self.state.read(|system| system.moves().get(&id).cloned()).flatten() else { return };
@@ -98,9 +104,9 @@ impl GroupMover {
                 return;
             }
             let deadline = Instant::now() + REPORT_TIMEOUT;
-            let reported =
+            let result =
                 gateway.call_as_node(GroupId::SYSTEM, Op::GroupMoved { group: id, to }, deadline).await;
-            match reported {
+            match result {
                 Ok(_) => tracing::info!(group = %id, "the group has moved"),
                 Err(refusal) => {
                     tracing::debug!(group = %id, %refusal, "the end of the move was not recorded: retrying")
@@ -113,9 +119,9 @@ impl GroupMover {
 /// Returns the nodes that vote according to the group's newest log entry or its newest applied entry. Returns `None`
 /// while the voters are changing.
 fn stable_voters(group: &Group) -> Option<BTreeSet<NodeId>> {
-    let both = [group.members(), group.applied_members()];
-    let changing = both.iter().any(|members| members.changing);
-    (!changing).then(|| both.iter().flat_map(quorate_consensus::Members::voting_nodes).collect())
+    let memberships = [group.members(), group.applied_members()];
+    let is_changing = memberships.iter().any(|members| members.is_changing);
+    (!is_changing).then(|| memberships.iter().flat_map(quorate_consensus::Members::voting_nodes).collect())
 }
 
 /// Finds a leaving node that has no group, is not the target of a move, and does not vote in group 0.
@@ -131,6 +137,6 @@ fn has_exact_voters(group: &Group, nodes: &[NodeId]) -> bool {
     let wanted: BTreeSet<NodeId> = nodes.iter().copied().collect();
     [group.members(), group.applied_members()].iter().all(|members| {
         let voters: BTreeSet<NodeId> = members.voting_nodes().into_iter().collect();
-        !members.changing && voters == wanted
+        !members.is_changing && voters == wanted
     })
 }

@@ -1,6 +1,9 @@
 //! Copies unsettled messages and dead letters out of log entries whose other messages are no longer needed.
 //!
-//! Without this, one dead letter would keep an entry of up to 4 MiB on disk for a week.
+//! Such an entry is called *sparse*. Without the copying, one dead letter would keep an entry of up to 4 MiB on disk
+//! for a week.
+//!
+//! A *search* visits all blocks (the payloads of one topic in one entry), a bounded number at a time.
 
 use super::block_work::{BlockWork, Proposal};
 use super::compaction::CompactionBatch;
@@ -26,7 +29,7 @@ pub(crate) struct SparseCompaction {
     waste_bytes_min: u64,
     search: Option<SparseSearch>,
     /// Blocks that the search has found and that are not copied yet.
-    found: Vec<CompactableBlock>,
+    pending_blocks: Vec<CompactableBlock>,
     /// Log time at which the previous search ended. Newer messages are skipped, because most of them are settled soon.
     searched_at: Millis,
 }
@@ -45,24 +48,24 @@ impl SparseCompaction {
             interval,
             waste_bytes_min: bytes_min.min(WASTE_BYTES_MIN),
             search: None,
-            found: Vec::new(),
+            pending_blocks: Vec::new(),
             searched_at: Millis::default(),
         }
     }
 
     /// Returns the next block to copy, or `None` at the end of a search. The following call starts a new search.
     async fn next_block(&mut self) -> Option<CompactableBlock> {
-        while self.found.is_empty() {
+        while self.pending_blocks.is_empty() {
             let search =
                 self.search.get_or_insert_with(|| SparseSearch::new(self.searched_at, self.waste_bytes_min));
-            let Some(found) = self.group.read(|m| search.step(m.shard()?, VISITS_MAX, m.now())) else {
+            let Some(blocks) = self.group.read(|m| search.step(m.shard()?, VISITS_MAX, m.now())) else {
                 (self.search, self.searched_at) = (None, self.group.read(Machine::now));
                 return None;
             };
-            self.found = found;
+            self.pending_blocks = blocks;
             yield_now().await;
         }
-        self.found.pop()
+        self.pending_blocks.pop()
     }
 }
 
@@ -75,7 +78,7 @@ impl BlockWork for SparseCompaction {
         let mut copies = CompactionBatch::new(Arc::clone(&self.messages));
         while let Some(mut block) = self.next_block().await {
             if copies.is_full(&block) {
-                self.found.push(block);
+                self.pending_blocks.push(block);
                 break;
             }
             if simulation::bug_enabled("a dead letter is replaced by its neighbour") {

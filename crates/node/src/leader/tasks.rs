@@ -33,7 +33,7 @@ pub(crate) struct LeaderTasks {
     pub(crate) handover: Handover,
     pub(crate) balancer: Balancer,
     pub(crate) mover: GroupMover,
-    pub(crate) pulse: TickSchedule,
+    pub(crate) tick_schedule: TickSchedule,
     pub(crate) options: LeaderOptions,
     /// Cancelled when the node stops.
     pub(crate) stop: CancellationToken,
@@ -60,14 +60,14 @@ impl LeaderTasks {
             let number = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
-                led = leadership.wait_for(|l| l.me) => match led {
-                    Ok(led) => led.term,
+                state = leadership.wait_for(|l| l.is_leader) => match state {
+                    Ok(state) => state.term,
                     Err(_) => return,
                 },
             };
             let term = Term { group: group.clone(), number, stop: self.stop.clone() };
-            let Ok(running) = self.gateway.local_group(group.id()) else { return };
-            let messages: Arc<dyn MessageSource> = running.delivery.replica();
+            let Ok(local_group) = self.gateway.local_group(group.id()) else { return };
+            let messages: Arc<dyn MessageSource> = local_group.delivery.replica();
             let backfill = Backfill::new(&group, Arc::clone(&messages));
             let (clock, bytes_min) = (self.leader_clock.clone(), self.options.compaction_bytes_min);
             let compaction = Compaction::new(&group, Arc::clone(&messages), clock, bytes_min);
@@ -82,7 +82,7 @@ impl LeaderTasks {
             tokio::select! {
                 biased;
                 () = self.lead(&term) => {}
-                () = self.hand_over_when_short(&term.group) => {}
+                () = self.watch_for_shortage(&term.group) => {}
                 () = block_work::run(backfill, &self.gateway, &term) => {}
                 () = block_work::run(compaction, &self.gateway, &term) => {}
                 () = block_work::run(sparse, &self.gateway, &term) => {}
@@ -93,9 +93,9 @@ impl LeaderTasks {
 
     /// Hands over leadership when this node has a resource shortage. This runs separately from [`Self::lead`], because
     /// on a slow disk each proposal made there takes seconds.
-    async fn hand_over_when_short(&self, group: &Group) {
+    async fn watch_for_shortage(&self, group: &Group) {
         loop {
-            sleep_until(self.pulse.next(SHORTAGE_CHECK_INTERVAL)).await;
+            sleep_until(self.tick_schedule.next(SHORTAGE_CHECK_INTERVAL)).await;
             self.balancer.hand_over_on_shortage(group).await;
         }
     }
@@ -103,9 +103,9 @@ impl LeaderTasks {
     /// Fires timers and maintains node sessions, membership and leadership, until the term ends.
     async fn lead(&self, term: &Term) {
         let group = &term.group;
-        let since = Instant::now();
-        let next_maintenance = || self.pulse.next(MAINTENANCE_INTERVAL);
-        let (mut maintenance_at, mut last_balanced) = (next_maintenance(), since);
+        let term_start = Instant::now();
+        let next_maintenance = || self.tick_schedule.next(MAINTENANCE_INTERVAL);
+        let (mut maintenance_at, mut last_balanced) = (next_maintenance(), term_start);
         let mut without_replica = SessionsWithoutReplica::default();
         let mut applied = group.applied();
         while !term.has_ended() {
@@ -114,10 +114,10 @@ impl LeaderTasks {
             let due_in = self.fire_timers(term).await;
             if Instant::now() >= maintenance_at {
                 without_replica.update(group);
-                self.expire_nodes(group, since, &without_replica).await;
+                self.expire_nodes(group, term_start, &without_replica).await;
                 self.reconcile_members(group).await;
                 if group.id() == GroupId::SYSTEM {
-                    self.mover.run_once(group, since).await;
+                    self.mover.run_once(group, term_start).await;
                 }
                 machine_version::raise(group, &self.gateway, &self.handover.liveness).await;
                 self.hand_over_if_skewed(group).await;
@@ -140,8 +140,8 @@ impl LeaderTasks {
 
     /// Proposes the first entry of a new cluster, which names its nodes.
     async fn form_cluster(&self, group: &Group) {
-        let unformed = group.read(|m| m.system().is_some_and(|s| s.nodes().is_empty()));
-        if unformed && !self.options.founders.is_empty() {
+        let is_unformed = group.read(|m| m.system().is_some_and(|s| s.nodes().is_empty()));
+        if is_unformed && !self.options.founders.is_empty() {
             let op = Op::FormCluster { nodes: self.options.founders.clone() };
             if let Err(refusal) = self.gateway.propose_as_leader(group.id(), op).await {
                 tracing::debug!(%refusal, "the cluster was not formed: retrying");
@@ -149,8 +149,8 @@ impl LeaderTasks {
         }
     }
 
-    /// Proposes a tick if a timer of the state machine is due. Returns how long until the next one: zero if more may be due now,
-    /// `None` if no timer is set.
+    /// Proposes a tick, the operation that makes the state machine handle its timers, if a timer is due. Returns how
+    /// long until the next timer: zero if more may be due now, `None` if no timer is set.
     async fn fire_timers(&self, term: &Term) -> Option<Duration> {
         let group = &term.group;
         let (due, now) = group.read(|m| (m.next_due(), m.now()));
@@ -161,26 +161,33 @@ impl LeaderTasks {
         if due > timestamp {
             return Some(Duration::from_millis(due.get() - timestamp.get()));
         }
-        let done = self.gateway.propose_as_leader(group.id(), Op::Tick).await.is_ok();
-        Some(if done { Duration::ZERO } else { TIMER_CHECK_INTERVAL })
+        let is_applied = self.gateway.propose_as_leader(group.id(), Op::Tick).await.is_ok();
+        Some(if is_applied { Duration::ZERO } else { TIMER_CHECK_INTERVAL })
     }
 
     /// Ends the sessions of nodes that have sent no heartbeat for a full session timeout during this term.
-    async fn expire_nodes(&self, group: &Group, since: Instant, without_replica: &SessionsWithoutReplica) {
+    async fn expire_nodes(
+        &self,
+        group: &Group,
+        term_start: Instant,
+        without_replica: &SessionsWithoutReplica,
+    ) {
         let (me, liveness) = (self.handover.me, &self.handover.liveness);
         for session in group.read(|m| m.node_sessions()) {
-            let last_heard = liveness.last_heartbeat_at(session.node).map_or(since, |at| at.max(since));
+            let last_heard =
+                liveness.last_heartbeat_at(session.node).map_or(term_start, |at| at.max(term_start));
             // A node without a replica no longer gets its permission to deliver renewed, so it expires even if it is
             // alive.
-            let last_heard =
-                without_replica.since(session.node).map_or(last_heard, |since| since.min(last_heard));
+            let last_heard = without_replica
+                .noticed_at(session.node)
+                .map_or(last_heard, |noticed_at| noticed_at.min(last_heard));
             let timeout_divisor = if simulation::bug_enabled("expire nodes too early") { 10 } else { 1 };
             if session.node == me || last_heard.elapsed() < liveness.session_timeout() / timeout_divisor {
                 continue;
             }
             tracing::info!(group = %group.id(), node = %session.node, "no heartbeat for a session timeout: detaching the node's consumers");
             // A node without a replica stopped delivering half a timeout after the leader's last answer, not after its own heartbeat.
-            if without_replica.since(session.node).is_none() {
+            if without_replica.noticed_at(session.node).is_none() {
                 simulation::record(|| Fact::NodeExpiring { by: me, node: session.node });
             }
             let op = Op::ExpireNode { session: session.session };
@@ -206,14 +213,14 @@ impl LeaderTasks {
         if let Some(better) = self.leader_clock.voter_with_better_clock(&voters, me) {
             simulation::reached("leadership transferred because of clock skew");
             tracing::warn!(group = %group.id(), %better, "this node's clock differs from the others': handing over leadership");
-            self.handover.to(group, |voter| voter.node == better).await;
+            self.handover.to_matching(group, |voter| voter.node == better).await;
         }
     }
 
     /// Hands over if this node is draining. A draining node can still be elected when no other node is eligible.
     async fn hand_over_if_draining(&self, group: &Group) {
-        let drains = self.gateway.is_draining() && !self.gateway.is_shutting_down();
-        if drains && self.handover.state.is_draining(self.handover.me) {
+        let is_draining = self.gateway.is_draining() && !self.gateway.is_shutting_down();
+        if is_draining && self.handover.state.is_draining(self.handover.me) {
             self.handover.to_any(group).await;
         }
     }

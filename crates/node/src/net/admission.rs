@@ -2,8 +2,11 @@
 //!
 //! At every limit the node closes a connection of the owner that uses the most. So a client that takes too much loses its own
 //! connections, and other clients are still served. The owner is the user, or the source address if there is no user.
+//!
+//! A connection is *anonymous* until its protocol has identified the client, and *established* after that. Each kind
+//! has its own limit. To *evict* a connection is to close it to make room for others.
 
-use super::cpu_share::CpuShare;
+use super::user_share::UserShare;
 use crate::observe::metrics::Connections;
 use quorate_types::{Reason, Refusal};
 use std::collections::BTreeMap;
@@ -12,6 +15,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -59,7 +63,7 @@ struct Slot {
     bytes: AtomicUsize,
     evicted: CancellationToken,
     /// Set when the connection is established.
-    cpu_share: OnceLock<Arc<CpuShare>>,
+    user_share: OnceLock<Arc<UserShare>>,
 }
 
 impl ConnectionTable {
@@ -163,10 +167,12 @@ impl Owners {
     }
 }
 
-/// One connection's entry in the table. Dropping it removes the entry.
+/// A connection's handle to its entry in the [`ConnectionTable`]. The connection reports its owner, activity and memory
+/// use through this handle. Dropping it removes the entry.
 pub(crate) struct Admission {
     port: Arc<ConnectionTable>,
     slot: Arc<Slot>,
+    /// The client's address, which is the owner while the connection is anonymous.
     source: String,
     /// Set when the connection is established.
     owner: OnceLock<String>,
@@ -184,25 +190,25 @@ impl Admission {
     /// `UNAVAILABLE` at the limit, if this owner already has its share.
     pub(crate) fn establish(&self, user: Option<&str>) -> Result<(), Refusal> {
         let owner = user.unwrap_or(&self.source);
-        let full = || {
+        let limit_reached = || {
             self.port.metrics.refused.inc();
             Refusal::new(Reason::Unavailable, "this node has reached its connection limit: try another node")
         };
         let mut table = self.port.table();
         if self.slot.evicted.is_cancelled() {
-            return Err(full());
+            return Err(limit_reached());
         }
         if table.established.count >= self.port.limits.established_max {
             let own_count = table.established.slots.get(owner).map_or(0, Slots::len);
             let largest = table.established.largest().filter(|(_, slots)| slots.len() > own_count + 1);
             let newest = largest.and_then(|(other, slots)| Some((other, *slots.keys().next_back()?)));
-            let (other, id) = newest.ok_or_else(full)?;
+            let (other, id) = newest.ok_or_else(limit_reached)?;
             self.port.evict(&mut table.established, &other, id);
         }
         table.anonymous.remove(&self.source, self.slot.id);
         let sibling = table.established.slots.get(owner).and_then(|slots| slots.values().next());
-        let cpu_share = sibling.and_then(|slot| slot.cpu_share.get().cloned());
-        self.slot.cpu_share.get_or_init(|| cpu_share.unwrap_or_else(|| Arc::new(CpuShare::new())));
+        let user_share = sibling.and_then(|slot| slot.user_share.get().cloned());
+        self.slot.user_share.get_or_init(|| user_share.unwrap_or_else(|| Arc::new(UserShare::new())));
         table.established.insert(self.owner.get_or_init(|| owner.to_owned()), &self.slot);
         self.note_request();
         Ok(())
@@ -235,12 +241,17 @@ impl Admission {
         self.slot.evicted.cancelled().await;
     }
 
-    /// Runs `work` within the [`CpuShare`] of this connection's owner. An anonymous connection has no share, because its
+    /// Waits until this connection's owner may read another block from storage. `None` for an anonymous connection.
+    pub(crate) async fn read_permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.slot.user_share.get()?.block_reads.acquire().await.ok()
+    }
+
+    /// Runs `work` within the [`UserShare`] of this connection's owner. An anonymous connection has no share, because its
     /// protocol allows it very little work.
     pub(crate) async fn run_in_turns<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         loop {
-            let share = self.slot.cpu_share.get();
+            let share = self.slot.user_share.get();
             let turn = match share {
                 Some(share) => share.turn().await,
                 None => None,
@@ -303,7 +314,7 @@ pub(crate) fn spawn_for_client(
     };
 }
 
-/// Memory that counts against the limits until this is dropped.
+/// An amount of memory that counts against a connection and its port until this guard is dropped.
 pub(crate) struct Charge {
     admission: Arc<Admission>,
     bytes: usize,
@@ -327,19 +338,19 @@ impl Charge {
 
     /// Changes the amount. If the port exceeds its limit, a connection is evicted, which may be this one.
     pub(crate) fn set(&mut self, bytes: usize) {
-        let before = std::mem::replace(&mut self.bytes, bytes);
-        if bytes == before || !self.is_established {
+        let previous_bytes = std::mem::replace(&mut self.bytes, bytes);
+        if bytes == previous_bytes || !self.is_established {
             return;
         }
         // Atomic addition wraps, so adding the wrapped difference also subtracts.
-        let change = bytes.wrapping_sub(before);
+        let change = bytes.wrapping_sub(previous_bytes);
         let Admission { port, slot, unread_bytes, .. } = &*self.admission;
         if self.is_unread {
             unread_bytes.fetch_add(change, Relaxed);
         }
         slot.bytes.fetch_add(change, Relaxed);
         let total = port.bytes.fetch_add(change, Relaxed).wrapping_add(change);
-        if bytes > before && total > port.limits.bytes_max {
+        if bytes > previous_bytes && total > port.limits.bytes_max {
             port.shed_memory();
         }
     }

@@ -1,4 +1,5 @@
-//! A socket that records its reads and limits them while the connection is anonymous.
+//! A socket that records the time of its last read, and limits the bytes read while the connection is anonymous (its
+//! client is not identified yet).
 
 use super::Admission;
 use quorate_wire::Connection;
@@ -41,10 +42,10 @@ impl AsyncRead for MeteredSocket {
         if is_anonymous && self.anonymous_bytes >= ANONYMOUS_BYTES_MAX {
             return Poll::Ready(Err(io::Error::other("the client sent too much before it authenticated")));
         }
-        let before = buf.filled().len();
+        let filled_bytes = buf.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
         if is_anonymous {
-            self.anonymous_bytes += buf.filled().len() - before;
+            self.anonymous_bytes += buf.filled().len() - filled_bytes;
         }
         self.admission.note_read();
         Poll::Ready(Ok(()))

@@ -6,11 +6,11 @@
 mod admission;
 #[cfg(test)]
 mod admission_tests;
-mod cpu_share;
 mod metered;
 mod port;
 #[cfg(test)]
 mod port_tests;
+mod user_share;
 
 pub(crate) use admission::{Admission, Charge, ConnectionTable, PortLimits, spawn_for_client};
 pub(crate) use port::Port;

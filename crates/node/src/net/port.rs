@@ -16,15 +16,16 @@ pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bound port.
 pub(crate) struct Port {
-    pub(crate) bound: Listener,
+    pub(crate) listener: Listener,
     /// `None` for plain text.
     pub(crate) tls: Option<ServerTls>,
-    pub(crate) admissions: Arc<ConnectionTable>,
+    pub(crate) connection_table: Arc<ConnectionTable>,
 }
 
 impl Port {
-    /// Runs `protocol` in a task for each connection, after the TLS handshake. The task is cancelled if the connection is evicted, or
-    /// if the protocol does not call [`Admission::note_request`] in time.
+    /// Runs `protocol` in a task for each connection, after the TLS handshake. The task is cancelled if the connection
+    /// is evicted (closed to make room for others), or if the protocol does not call [`Admission::note_request`] in
+    /// time.
     ///
     /// When `stop` is cancelled, this closes the port and waits for the tasks. Dropping the future cancels them.
     pub(crate) async fn serve<P, F>(self, stop: CancellationToken, protocol: P)
@@ -32,7 +33,7 @@ impl Port {
         P: FnOnce(Connection, Arc<Admission>) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let Self { bound: Listener { mut incoming, .. }, tls, admissions } = self;
+        let Self { listener: Listener { mut incoming, .. }, tls, connection_table } = self;
         let mut tasks = JoinSet::new();
         loop {
             let socket = tokio::select! {
@@ -48,7 +49,7 @@ impl Port {
                     None => break,
                 },
             };
-            let admission = admissions.admit(socket.info().source());
+            let admission = connection_table.admit(socket.info().source());
             tasks.spawn(serve_connection(socket, admission, tls.clone(), protocol.clone()));
         }
         drop(incoming);

@@ -15,8 +15,8 @@ fn connect() -> DuplexStream {
     let (client, server) = tokio::io::duplex(1_024);
     let address = ([127, 0, 0, 1], 1).into();
     let incoming = stream::iter([Ok(Connection::new(server, address))]).boxed();
-    let admissions = ConnectionTable::new(PortLimits::new(100), Connections::default());
-    let port = Port { bound: Listener { address, incoming }, tls: None, admissions };
+    let connection_table = ConnectionTable::new(PortLimits::new(100), Connections::default());
+    let port = Port { listener: Listener { address, incoming }, tls: None, connection_table };
     let protocol = |mut connection: Connection, admission: Arc<Admission>| async move {
         if connection.read_u8().await.unwrap() == b'!' {
             admission.establish(None).unwrap();

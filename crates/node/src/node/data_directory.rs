@@ -1,8 +1,9 @@
 //! Opens the data directory, and handles damaged data.
 //!
 //! A node with damaged data never resets itself on its own. It keeps its data and its cluster ID, and asks the other
-//! nodes to rebuild it. Only after a majority has agreed does it move its data aside and rejoin with a new incarnation.
-//! If no majority agrees, it stops and leaves the data directory unchanged.
+//! nodes to rebuild it. Only after a majority has agreed does it move its data aside and rejoin with a new
+//! *incarnation*, which makes it a new Raft voter. If no majority agrees, it stops and leaves the data directory
+//! unchanged.
 
 use super::StartError;
 use super::registration::register_request;
@@ -43,11 +44,11 @@ pub(super) async fn open(
     let (disk, entropy) = (&*environment.disk, &*environment.entropy);
     let mut identity = Identity::open(disk, config.node, entropy, environment.clock.now()).await?;
     finish_move(&mut identity, environment).await?;
-    let storage = async || {
+    let open_storage = async || {
         let (disk, store) = (Arc::clone(&environment.disk), Arc::clone(&environment.store));
         Storage::open(disk, store, config.storage.clone()).await
     };
-    let damage = match storage().await {
+    let damage = match open_storage().await {
         Err(error) if error.is_damage() => error,
         opened => return Ok((identity, opened?)),
     };
@@ -74,15 +75,15 @@ pub(super) async fn open(
     // voter that has forgotten its votes.
     identity.save(disk).await?;
     finish_move(&mut identity, environment).await?;
-    Ok((identity, storage().await?))
+    Ok((identity, open_storage().await?))
 }
 
 /// Saves the former identity next to the moved data, so that `quorate cluster recover` can still use that data.
 async fn save_former_identity(former: &Identity, disk: &dyn Disk, aside: &str) -> Result<(), StartError> {
     let created = disk.create_dir(aside).await;
     created.map_err(|source| {
-        let (doing, path) = ("creating", aside.to_owned());
-        OpenError::Storage(quorate_storage::StorageError::Io { doing, path, source })
+        let (operation, path) = ("creating", aside.to_owned());
+        OpenError::Storage(quorate_storage::StorageError::Io { operation, path, source })
     })?;
     Ok(former.save_in(disk, &format!("{aside}/")).await?)
 }
@@ -92,7 +93,8 @@ async fn finish_move(identity: &mut Identity, environment: &Environment) -> Resu
     let Some(aside) = &identity.moving_aside else { return Ok(()) };
     let disk = &*environment.disk;
     set_aside(disk, aside).await.map_err(OpenError::Storage)?;
-    // In production the rows have moved with the rest. A simulated row store is not on the disk.
+    // In production the row store is in the data directory, and has just been moved. A simulated row store is not on
+    // the disk, and must be set aside separately.
     environment.store.set_aside().await.map_err(|error| OpenError::Storage(error.into()))?;
     identity.moving_aside = None;
     Ok(identity.save(disk).await?)
@@ -189,11 +191,11 @@ pub(super) async fn persist_node_list(
         changed.mark_unchanged();
         let nodes = state.read(quorate_machine::System::nodes).unwrap_or_default();
         if !nodes.is_empty() && nodes != identity.nodes {
-            let before = std::mem::replace(&mut identity.nodes, nodes);
+            let old_nodes = std::mem::replace(&mut identity.nodes, nodes);
             if let Err(error) = identity.save(&*disk).await {
                 // The file still has the previous list. The next change triggers another attempt.
                 tracing::warn!(%error, "cannot update the list of nodes in the identity file");
-                identity.nodes = before;
+                identity.nodes = old_nodes;
             }
         }
         tokio::select! {

@@ -66,10 +66,10 @@ impl FailureSignal {
     /// Reports that the node must stop. Only the first failure is kept.
     pub(crate) fn fail(&self, failure: Failure) {
         tracing::error!(%failure, "the node must stop");
-        self.0.send_if_modified(|known| {
-            let first = known.is_none();
-            known.get_or_insert(failure);
-            first
+        self.0.send_if_modified(|current| {
+            let is_first = current.is_none();
+            current.get_or_insert(failure);
+            is_first
         });
     }
 

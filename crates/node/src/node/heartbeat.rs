@@ -1,7 +1,8 @@
 //! Sends heartbeats to the other nodes.
 //!
-//! A heartbeat keeps this node's sessions alive and reports its shortages. A leader's response renews this node's
-//! permission to deliver (see `cluster::liveness`). Every response also reports the peer's clock.
+//! A heartbeat keeps this node's sessions alive and reports whether the node is short of disk or memory. A leader's
+//! response renews this node's permission to deliver (see `cluster::liveness`). Every response also reports the peer's
+//! clock.
 
 use super::failure::{Failure, FailureSignal};
 use crate::cluster::leader_clock::LeaderClock;
@@ -39,18 +40,18 @@ impl Heartbeats {
     pub(super) async fn run(self) {
         let liveness = self.gateway.liveness();
         let interval = liveness.session_timeout() / HEARTBEATS_PER_SESSION_TIMEOUT;
-        let pulse = self.registry.tick_schedule();
+        let schedule = self.registry.tick_schedule();
         loop {
-            let next = pulse.next(interval);
+            let next = schedule.next(interval);
             let groups = self.registry.groups();
-            groups.iter().for_each(|g| self.note_own_leadership(g));
+            groups.iter().for_each(|g| self.renew_as_leader(g));
             let me = self.gateway.me().node;
             let nodes = self.state.read(|system| system.nodes()).unwrap_or_default();
             let peers = nodes.iter().filter(|node| node.node != me);
             join_all(peers.map(|node| self.send_heartbeat(node, &groups))).await;
             // Until all leaders have answered, this node serves no consumers.
-            let serves = !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
-            let next = if serves { next } else { pulse.next(interval / STARTUP_SPEEDUP) };
+            let is_serving = !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
+            let next = if is_serving { next } else { schedule.next(interval / STARTUP_SPEEDUP) };
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
@@ -59,51 +60,54 @@ impl Heartbeats {
         }
     }
 
-    /// For a group that this node leads, the last acknowledgement by a majority replaces the leader's heartbeat
-    /// response.
-    fn note_own_leadership(&self, group: &Group) {
+    /// Renews the permission to deliver for a group that this node leads. The last acknowledgement by a majority takes
+    /// the place of a leader's heartbeat response.
+    fn renew_as_leader(&self, group: &Group) {
         let now = Instant::now();
-        if let Some(at) = quorum_age(group).and_then(|age| now.checked_sub(age)) {
-            self.gateway.liveness().record_answer(group.id(), at);
+        if let Some(acked_at) = quorum_age(group).and_then(|age| now.checked_sub(age)) {
+            self.gateway.liveness().record_answer(group.id(), acked_at);
         }
     }
 
-    async fn send_heartbeat(&self, to: &NodeRecord, groups: &[Group]) {
+    async fn send_heartbeat(&self, peer: &NodeRecord, groups: &[Group]) {
         let Self { gateway, pressure, leader_clock, .. } = self;
         let liveness = gateway.liveness();
         let led_by_peer = groups.iter().filter(|g| {
             let leadership = g.leadership().borrow().clone();
-            !leadership.me && leadership.leader.is_some_and(|leader| leader.node == to.node)
+            !leadership.is_leader && leadership.leader.is_some_and(|leader| leader.node == peer.node)
         });
         // Read before the request is sent: the answer does not cover sessions that are opened later.
         let sessions: BTreeMap<GroupId, SessionId> =
             groups.iter().filter_map(|g| Some((g.id(), gateway.session(g.id())?))).collect();
-        let own = pressure.own();
+        let shortage = pressure.own();
         let request = HeartbeatRequest {
-            link: Some(gateway.link(to.voter())),
+            link: Some(gateway.link(peer.voter())),
             boot: 0,
-            disk_low: own.disk,
-            memory_high: own.memory,
-            disk_slow: own.slow,
+            disk_low: shortage.disk,
+            memory_high: shortage.memory,
+            disk_slow: shortage.slow,
             machine_version: Machine::VERSION,
             groups: led_by_peer
                 .map(|g| HeartbeatGroup { group: g.id().get(), applied_index: *g.applied().borrow() })
                 .collect(),
         };
-        let Ok(mut client) = gateway.peer(&to.peer_address) else { return };
-        let sent = Instant::now();
+        let Ok(mut client) = gateway.peer(&peer.peer_address) else { return };
+        let sent_at = Instant::now();
         let answer = match timeout(liveness.session_timeout() / 4, client.heartbeat(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) if is_removed(&status) => return self.failure.fail(Failure::Removed),
             Ok(Err(_)) | Err(_) => return,
         };
-        leader_clock.record_peer_time(to.node, sent, Millis::new(answer.clock_ms));
-        for led in answer.led {
-            let id = GroupId::new(led.group);
-            liveness.record_answer(id, sent);
-            liveness.record_leader_index(id, led.commit_index, sent);
-            pressure.record_leader(id, Shortage { disk: led.disk_low, memory: led.memory_high, slow: false });
-            if !led.session
+        leader_clock.record_peer_time(peer.node, sent_at, Millis::new(answer.clock_ms));
+        for led_group in answer.led {
+            let id = GroupId::new(led_group.group);
+            liveness.record_answer(id, sent_at);
+            liveness.record_leader_index(id, led_group.commit_index, sent_at);
+            pressure.record_leader(
+                id,
+                Shortage { disk: led_group.disk_low, memory: led_group.memory_high, slow: false },
+            );
+            if !led_group.session
                 && let Some(session) = sessions.get(&id)
             {
                 gateway.renew_session(id, *session);

@@ -88,7 +88,7 @@ pub struct Addresses {
 /// A running node. Dropping it stops nothing: call [`Node::shutdown`].
 pub struct Node {
     addresses: Addresses,
-    /// Set once the node belongs to a cluster.
+    /// The handles that a shutdown needs. Set once the node belongs to a cluster.
     serving: Arc<OnceLock<Drain>>,
     storage: Storage,
     failure: FailureSignal,
@@ -135,26 +135,26 @@ impl Node {
     }
 
     /// Stops the node gracefully: finishes accepted operations, hands over leadership and writes checkpoints. Takes at
-    /// most `within`, and comes close to that only if other nodes do not answer.
-    pub fn shutdown(self, within: Duration) -> BoxFuture<'static, ()> {
+    /// most `time_limit`, and comes close to that only if other nodes do not answer.
+    pub fn shutdown(self, time_limit: Duration) -> BoxFuture<'static, ()> {
         // Boxed, so that each caller links this code instead of compiling it again.
-        Box::pin(self.stop(within))
+        Box::pin(self.stop(time_limit))
     }
 
-    async fn stop(self, within: Duration) {
-        let deadline = Instant::now() + within;
+    async fn stop(self, time_limit: Duration) {
+        let deadline = Instant::now() + time_limit;
         if let Some(serving) = self.serving.get() {
-            serving.gateway.drain(Instant::now() + within / CLIENT_DRAIN_DIVISOR).await;
+            serving.gateway.drain(Instant::now() + time_limit / CLIENT_DRAIN_DIVISOR).await;
             hand_over_all(serving, deadline.min(Instant::now() + HANDOVER_TIMEOUT)).await;
         }
         self.stop.cancel();
-        let ended = async {
+        let close = async {
             if let Some(serving) = self.serving.get() {
                 serving.registry.shutdown().await;
             }
             self.storage.close().await;
         };
-        if tokio::time::timeout_at(deadline, ended).await.is_err() {
+        if tokio::time::timeout_at(deadline, close).await.is_err() {
             tracing::warn!("stopping without a last checkpoint: the next start replays the log");
         }
         self.tasks.iter().for_each(JoinHandle::abort);
@@ -163,15 +163,15 @@ impl Node {
 
 async fn hand_over_all(serving: &Drain, deadline: Instant) {
     for group in serving.registry.groups() {
-        if group.leadership().borrow().me {
+        if group.leadership().borrow().is_leader {
             serving.handover.to_any(&group).await;
         }
     }
-    let leads = || {
+    let is_leading = || {
         let groups = serving.registry.groups();
-        groups.iter().any(|g| g.leadership().borrow().me && g.members().voters.len() > 1)
+        groups.iter().any(|g| g.leadership().borrow().is_leader && g.members().voters.len() > 1)
     };
-    while leads() && Instant::now() < deadline {
+    while is_leading() && Instant::now() < deadline {
         sleep(Duration::from_millis(20)).await;
     }
 }

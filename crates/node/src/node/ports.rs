@@ -34,20 +34,20 @@ pub(super) async fn bind(
         );
     }
     let client = Port {
-        bound: open(environment, "clients", &config.listen.client).await?,
+        listener: open(environment, "clients", &config.listen.client).await?,
         tls: environment.client_tls.clone(),
-        admissions: ConnectionTable::new(client_limits, metrics.client_connections.clone()),
+        connection_table: ConnectionTable::new(client_limits, metrics.client_connections.clone()),
     };
     let peer = Port {
-        bound: open(environment, "peers", &config.listen.peer).await?,
+        listener: open(environment, "peers", &config.listen.peer).await?,
         tls: environment.peer_tls.clone(),
-        admissions: ConnectionTable::new(limits, metrics.peer_connections.clone()),
+        connection_table: ConnectionTable::new(limits, metrics.peer_connections.clone()),
     };
     let http = match &config.listen.http {
         Some(address) => Some(Port {
-            bound: open(environment, "HTTP", address).await?,
+            listener: open(environment, "HTTP", address).await?,
             tls: None,
-            admissions: ConnectionTable::new(limits, Connections::default()),
+            connection_table: ConnectionTable::new(limits, Connections::default()),
         }),
         None => None,
     };
@@ -55,6 +55,6 @@ pub(super) async fn bind(
 }
 
 async fn open(environment: &Environment, what: &'static str, address: &str) -> Result<Listener, StartError> {
-    let failed = |source| StartError::Bind { address: address.to_owned(), what, source };
-    environment.listen.bind(address).await.map_err(failed)
+    let bind_error = |source| StartError::Bind { address: address.to_owned(), what, source };
+    environment.listen.bind(address).await.map_err(bind_error)
 }

@@ -1,4 +1,4 @@
-//! Keeps this node's record (incarnation, addresses and zone) in group 0 up to date.
+//! Keeps this node's record (incarnation, addresses and zone) in the system group (group 0) up to date.
 
 use super::failure::{Failure, FailureSignal};
 use super::heartbeat::is_removed;
@@ -46,11 +46,11 @@ impl Registration {
             if has_record && has_zone {
                 return;
             }
-            // A node that formed the cluster finds the first entry in its own group 0. If that is still empty after a session timeout,
-            // the others may have continued without this node and removed it.
-            let forming = self.is_founder && self.state.read(|s| s.nodes().is_empty()) != Some(false);
-            let waits = forming && started.elapsed() < self.gateway.liveness().session_timeout();
-            if !waits {
+            // A founder need not register: the first entry of group 0 contains its record. But if its replica of group
+            // 0 is still empty after a session timeout, the others may have continued without this node and removed it.
+            let is_forming = self.is_founder && self.state.read(|s| s.nodes().is_empty()) != Some(false);
+            let should_wait = is_forming && started.elapsed() < self.gateway.liveness().session_timeout();
+            if !should_wait {
                 self.register_through_peers().await;
             }
             sleep(RETRY_AFTER).await;
@@ -59,8 +59,8 @@ impl Registration {
 
     async fn register_through_peers(&self) {
         let mut addresses = self.peers.clone();
-        let known = self.state.read(|system| system.nodes()).unwrap_or_default();
-        addresses.extend(known.into_iter().map(|record| (record.node, record.peer_address)));
+        let records = self.state.read(|system| system.nodes()).unwrap_or_default();
+        addresses.extend(records.into_iter().map(|record| (record.node, record.peer_address)));
         addresses.remove(&self.me.node);
         // This node itself comes last: group 0 may be led here if it is the only node, or if all others are down.
         for address in addresses.into_values().chain([self.me.peer_address.clone()]) {

@@ -1,4 +1,5 @@
-//! Starts, stops and deletes this node's replicas, following the placement in group 0.
+//! Starts, stops and deletes this node's replicas, following the *placement*: the nodes that should hold each group, as
+//! recorded in the system group (group 0).
 
 use super::failure::{Failure, FailureSignal};
 use crate::cluster::formation::PeerList;
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// When a group leaves this node, its consumers get this long to detach and have the detach committed.
-const RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts, stops and deletes the replicas of this node.
 #[derive(Clone)]
@@ -84,21 +85,21 @@ impl Replicas {
     pub(super) async fn follow_placement(&self) -> Result<(), StartError> {
         let (mut changed, me) = (self.state.changed(), self.gateway.me());
         let mut caught_up = pin!(self.catch_up());
-        let (mut is_current, mut is_matched) = (false, true);
+        let (mut is_current, mut is_applied) = (false, true);
         loop {
             changed.mark_unchanged();
-            let known = self.state.read(|s| {
-                let here =
+            let view = self.state.read(|s| {
+                let placements =
                     s.groups().into_iter().filter(|placement| s.has_replica_on(placement.group, me.node));
-                let removed = s.removed_incarnation(me.node) == Some(me.incarnation);
-                (!s.nodes().is_empty()).then(|| (here.collect::<Vec<_>>(), removed))
+                let is_removed = s.removed_incarnation(me.node) == Some(me.incarnation);
+                (!s.nodes().is_empty()).then(|| (placements.collect::<Vec<_>>(), is_removed))
             });
-            if let Some((here, removed)) = known.flatten() {
-                if removed {
+            if let Some((placements, is_removed)) = view.flatten() {
+                if is_removed {
                     self.failure.fail(Failure::Removed);
                     return Ok(());
                 }
-                is_matched = self.apply_placement(&here, is_current).await?;
+                is_applied = self.apply_placement(&placements, is_current).await?;
                 self.resume_after_drain();
             }
             tokio::select! {
@@ -112,7 +113,7 @@ impl Replicas {
                     }
                 }
                 result = changed.changed() => if result.is_err() { return Ok(()) },
-                () = sleep(RETRY_AFTER), if !is_matched => {}
+                () = sleep(RETRY_AFTER), if !is_applied => {}
             }
         }
     }
@@ -142,22 +143,26 @@ impl Replicas {
         }
     }
 
-    /// Starts the groups in `here`, which are placed on this node, and stops and deletes all others. Returns false if
-    /// some of that must be retried later.
+    /// Starts the groups in `local_placements`, and stops and deletes all others. Returns false if some of that must be
+    /// retried later.
     ///
     /// `is_current` is true if the placement is not older than this start of the node. With an older placement no files
     /// are deleted, because a group on this disk may have been placed here since.
-    async fn apply_placement(&self, here: &[Placement], is_current: bool) -> Result<bool, StartError> {
+    async fn apply_placement(
+        &self,
+        local_placements: &[Placement],
+        is_current: bool,
+    ) -> Result<bool, StartError> {
         let (on_disk, mut all_intact) = (self.storage.groups(), true);
         let mut wanted = BTreeSet::from([GroupId::SYSTEM]);
-        for placement in here {
+        for placement in local_placements {
             wanted.insert(placement.group);
             // With a stale placement, this node could create a group that has since moved elsewhere.
             let may_start = is_current || on_disk.binary_search(&placement.group).is_ok();
             if may_start && self.registry.group(placement.group).is_none() {
                 let address = |v: &Voter| Some((*v, self.peer_address(v.node)?));
-                let first = placement.initial_voters.iter().map(address).collect();
-                match self.start(placement.group, first).await {
+                let first_voters = placement.initial_voters.iter().map(address).collect();
+                match self.start(placement.group, first_voters).await {
                     Ok(()) => tracing::info!(group = %placement.group, "started the group's replica"),
                     Err(StartError::Stopping) => return Ok(true),
                     // Other nodes are repairing its log.
@@ -170,7 +175,7 @@ impl Replicas {
             let id = group.id();
             if !wanted.contains(&id) {
                 tracing::info!(group = %id, "stopping the group's replica: it is no longer placed on this node");
-                self.gateway.retire_group(id, Instant::now() + RETIRE_TIMEOUT).await;
+                self.gateway.remove_moved_group(id, Instant::now() + REMOVE_TIMEOUT).await;
                 self.registry.stop_group(id).await;
             }
         }
@@ -178,8 +183,8 @@ impl Replicas {
     }
 
     fn peer_address(&self, node: NodeId) -> Option<String> {
-        let known = self.state.read(|system| system.node(node).map(|record| record.peer_address.clone()));
-        known.flatten().or_else(|| self.peers.get(&node).cloned())
+        let address = self.state.read(|system| system.node(node).map(|record| record.peer_address.clone()));
+        address.flatten().or_else(|| self.peers.get(&node).cloned())
     }
 
     /// Deletes the files of groups that are not in `wanted`, including leftovers from before a restart. Returns false
@@ -194,23 +199,23 @@ impl Replicas {
         if unwanted.is_empty() {
             return true;
         }
-        if self.gateway.current_replica(GroupId::SYSTEM, Instant::now() + RETIRE_TIMEOUT).await.is_err() {
+        if self.gateway.current_replica(GroupId::SYSTEM, Instant::now() + REMOVE_TIMEOUT).await.is_err() {
             return false;
         }
         let me = self.gateway.me().node;
-        let known = self.state.read(|system| {
+        let view = self.state.read(|system| {
             let is_here = |group: &GroupId| system.has_replica_on(*group, me);
             (unwanted.into_iter().partition::<Vec<_>, _>(is_here), system.groups())
         });
-        let Some(((placed_again, gone), all)) = known else { return false };
-        for group in gone {
+        let Some(((placed_again, departed), placements)) = view else { return false };
+        for group in departed {
             tracing::info!(%group, "deleting the group's files");
             if let Err(error) = self.storage.remove_group(group).await {
                 tracing::warn!(%group, %error, "the group's files were not deleted: the next start tries again");
             }
         }
-        let is_gone = |group: GroupId| all.iter().all(|placement| placement.group != group);
-        if let Err(error) = self.storage.forget_departed_groups(is_gone).await {
+        let is_deleted = |group: GroupId| placements.iter().all(|placement| placement.group != group);
+        if let Err(error) = self.storage.forget_departed_groups(is_deleted).await {
             tracing::warn!(%error, "the records of deleted groups were not removed");
         }
         placed_again.is_empty()

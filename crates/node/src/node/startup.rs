@@ -52,9 +52,9 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     let metrics = Arc::new(Metrics::new(certificates(&environment)));
     let listeners = bind(&config, &environment, &metrics.data).await?;
     let addresses = Addresses {
-        client: listeners.client.bound.address,
-        peer: listeners.peer.bound.address,
-        http: listeners.http.as_ref().map(|port| port.bound.address),
+        client: listeners.client.listener.address,
+        peer: listeners.peer.listener.address,
+        http: listeners.http.as_ref().map(|port| port.listener.address),
     };
     let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
     let me = own_record(&config, &identity, &addresses);
@@ -108,8 +108,9 @@ fn certificates(environment: &Environment) -> Vec<(&'static str, Expiry)> {
 
 /// Builds the record that this node advertises to the others.
 pub(super) fn own_record(config: &Config, identity: &Identity, addresses: &Addresses) -> NodeRecord {
-    let bound_or =
-        |given: &Option<String>, bound: SocketAddr| given.clone().unwrap_or_else(|| bound.to_string());
+    let bound_or = |configured: &Option<String>, bound: SocketAddr| {
+        configured.clone().unwrap_or_else(|| bound.to_string())
+    };
     let peer = config.advertise.peer.clone().or_else(|| config.peers.get(&config.node).cloned());
     NodeRecord {
         node: identity.node,
@@ -166,14 +167,14 @@ impl Startup {
     async fn run(mut self) {
         let pool = Arc::new(PeerPool::new(Arc::clone(&self.environment.connect)));
         let stop = self.stop.clone();
-        let found = tokio::select! {
+        let cluster_result = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             found = find_cluster(
                 &mut self.identity, &self.me, (&self.peer_list, self.config.may_form_cluster()), &*self.environment.disk, &pool, &*self.environment.entropy,
             ) => found,
         };
-        let served = match found {
+        let result = match cluster_result {
             Ok(cluster) => {
                 self.peers.set_identity(&self.identity);
                 tokio::spawn(self.watch_for_foreign_peers(Arc::clone(&pool)));
@@ -181,7 +182,7 @@ impl Startup {
             }
             Err(error) => Err(error.to_string()),
         };
-        if let Err(reason) = served {
+        if let Err(reason) = result {
             self.failure.fail(Failure::Start(reason));
         }
     }
@@ -200,7 +201,7 @@ impl Startup {
                 peer = wait_for_foreign_peer(&me, &peer_list, &pool, (ours, &identity.former_clusters)) => peer,
             };
             let (node, theirs) = (peer.node, peer.cluster);
-            failure.fail(if !peer.recovered {
+            failure.fail(if !peer.is_recovered {
                 Failure::WrongCluster { ours, node, theirs }
             } else if join_recovered(identity, theirs, &*disk, &storage).await {
                 Failure::Recovered { ours, node, theirs }
@@ -225,8 +226,8 @@ impl Startup {
             liveness: plane.gateway.liveness().clone(),
         };
         let replicas = self.replicas(&plane, &handover);
-        let first = self.identity.is_founder().then(|| voters_of(&self.identity.first));
-        replicas.start_system(first).await.map_err(|e| e.to_string())?;
+        let first_voters = self.identity.is_founder().then(|| voters_of(&self.identity.first));
+        replicas.start_system(first_voters).await.map_err(|e| e.to_string())?;
         plane.pressure.measure(self.me.node, &self.storage, &plane.registry).await;
         self.start_services(&plane, handover);
         tracing::info!(node = %self.me.node, %cluster, "serving");
@@ -299,7 +300,7 @@ impl Startup {
                 liveness: handover.liveness.clone(),
                 cooldown: Cooldown::default(),
             },
-            pulse: plane.registry.tick_schedule(),
+            tick_schedule: plane.registry.tick_schedule(),
             options: LeaderOptions {
                 founders: self.identity.first.clone(),
                 compaction_bytes_min: self.config.compaction_bytes_min,
@@ -418,12 +419,12 @@ impl Startup {
 
 /// Stops the node when consensus or its storage has failed.
 async fn stop_on_consensus_failure(registry: Registry, failure: FailureSignal) {
-    let mut broken = registry.failed();
-    let broken = match broken.wait_for(Option::is_some).await {
-        Ok(broken) => broken.clone(),
+    let mut failures = registry.failed();
+    let cause = match failures.wait_for(Option::is_some).await {
+        Ok(cause) => cause.clone(),
         Err(_) => None,
     };
-    if let Some(broken) = broken {
-        failure.fail(broken.into());
+    if let Some(cause) = cause {
+        failure.fail(cause.into());
     }
 }

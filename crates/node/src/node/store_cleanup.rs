@@ -1,4 +1,6 @@
 //! Deletes old copies of the row store that were set aside, once this node's replicas are verified against other nodes.
+//!
+//! The *row store* is the key-value store that holds the state machines' checkpoints.
 
 use crate::rpc::cluster::reports::{Reporter, Reports};
 use quorate_storage::Storage;
@@ -23,7 +25,7 @@ pub(super) struct StoreCleanup {
 
 impl StoreCleanup {
     pub(super) async fn run(self) {
-        let mut equal: BTreeSet<GroupId> = BTreeSet::new();
+        let mut verified_groups: BTreeSet<GroupId> = BTreeSet::new();
         while self.storage.count_stores_aside().await.is_ok_and(|copies| copies > 0) {
             tokio::select! {
                 biased;
@@ -32,12 +34,12 @@ impl StoreCleanup {
             }
             let reports = self.reporter.reports().await;
             let groups = self.storage.groups();
-            equal.extend(
+            verified_groups.extend(
                 groups
                     .iter()
                     .filter(|group| matches_another_replica(&reports, self.reporter.me.node, **group)),
             );
-            if groups.iter().all(|group| equal.contains(group)) {
+            if groups.iter().all(|group| verified_groups.contains(group)) {
                 match self.storage.remove_stores_aside().await {
                     Ok(()) => {
                         tracing::info!("all replicas are verified: deleted the old copies of the row store")

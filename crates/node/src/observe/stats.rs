@@ -17,7 +17,7 @@ pub(crate) struct NodeStats {
     pub(crate) cluster: String,
     pub(crate) node: u64,
     pub(crate) machine_version: u32,
-    pub(crate) ready: bool,
+    pub(crate) is_ready: bool,
     /// When the node started to serve, in seconds since 1970.
     pub(crate) started_at: u64,
     pub(crate) memory: MemoryUse,

@@ -37,9 +37,9 @@ impl AccessService {
         system.read(|machine| machine.system().map(read_system)).ok_or_else(not_ready)
     }
 
-    async fn handle_create_user(&self, m: v1::CreateUserRequest) -> Result<(), Refusal> {
-        let (name, roles) = (user(&m.user)?, roles(&m.roles)?);
-        let password = match m.password {
+    async fn handle_create_user(&self, request: v1::CreateUserRequest) -> Result<(), Refusal> {
+        let (name, roles) = (user(&request.user)?, roles(&request.roles)?);
+        let password = match request.password {
             Some(password) => Some(self.passwords.hash_new_password(&password).await?),
             None => None,
         };
@@ -50,15 +50,15 @@ impl AccessService {
         .await
     }
 
-    async fn handle_update_user(&self, m: v1::UpdateUserRequest) -> Result<(), Refusal> {
-        let name = user(&m.user)?;
-        let password = match (m.password, m.remove_password) {
+    async fn handle_update_user(&self, request: v1::UpdateUserRequest) -> Result<(), Refusal> {
+        let name = user(&request.user)?;
+        let password = match (request.password, request.remove_password) {
             (Some(_), true) => return Err(Refusal::invalid("cannot both set and remove the password")),
             (Some(password), false) => Some(Some(self.passwords.hash_new_password(&password).await?)),
             (None, true) => Some(None),
             (None, false) => None,
         };
-        let roles = m.roles.map(|new| roles(&new.names)).transpose()?;
+        let roles = request.roles.map(|new| roles(&new.names)).transpose()?;
         self.change(AccessChange::ChangeUser { user: name, change: UserChange { password, roles } }).await
     }
 }
@@ -75,18 +75,18 @@ fn roles(names: &[String]) -> Result<Vec<RoleName>, Refusal> {
     names.iter().map(|name| role(name)).collect()
 }
 
-pub(crate) fn grant(given: &v1::Grant) -> Result<Grant, Refusal> {
+pub(crate) fn grant(proto: &v1::Grant) -> Result<Grant, Refusal> {
     let permission = |text: &String| {
         let known = Permission::ALL.map(Permission::as_str).join(", ");
         Permission::from_text(text)
             .ok_or_else(|| Refusal::invalid(format!("unknown permission {text:?}: choose from {known}")))
     };
-    let namespace = match given.namespace.as_str() {
+    let namespace = match proto.namespace.as_str() {
         EVERY_NAMESPACE => None,
         name => Some(NamespaceName::parse(name).map_err(Refusal::invalid)?),
     };
-    let names = Filter::parse(&given.name_filter).map_err(Refusal::invalid)?;
-    let permissions = given.permissions.iter().map(permission).collect::<Result<_, _>>()?;
+    let names = Filter::parse(&proto.name_filter).map_err(Refusal::invalid)?;
+    let permissions = proto.permissions.iter().map(permission).collect::<Result<_, _>>()?;
     Ok(Grant { permissions, namespace, names })
 }
 
@@ -141,9 +141,9 @@ impl Access for AccessService {
         &self,
         request: Request<v1::DeleteUserRequest>,
     ) -> Result<Response<v1::DeleteUserResponse>, Status> {
-        let done =
+        let result =
             async { self.change(AccessChange::DeleteUser { user: user(&request.get_ref().user)? }).await };
-        respond(done.await.map(|()| v1::DeleteUserResponse {}))
+        respond(result.await.map(|()| v1::DeleteUserResponse {}))
     }
 
     async fn list_users(
@@ -158,21 +158,21 @@ impl Access for AccessService {
         &self,
         request: Request<v1::PutRoleRequest>,
     ) -> Result<Response<v1::PutRoleResponse>, Status> {
-        let done = async {
-            let given = request.into_inner().role.unwrap_or_default();
-            let grants = given.grants.iter().map(grant).collect::<Result<_, _>>()?;
-            self.change(AccessChange::PutRole { role: RoleRecord { name: role(&given.name)?, grants } }).await
+        let result = async {
+            let proto = request.into_inner().role.unwrap_or_default();
+            let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
+            self.change(AccessChange::PutRole { role: RoleRecord { name: role(&proto.name)?, grants } }).await
         };
-        respond(done.await.map(|()| v1::PutRoleResponse {}))
+        respond(result.await.map(|()| v1::PutRoleResponse {}))
     }
 
     async fn delete_role(
         &self,
         request: Request<v1::DeleteRoleRequest>,
     ) -> Result<Response<v1::DeleteRoleResponse>, Status> {
-        let done =
+        let result =
             async { self.change(AccessChange::DeleteRole { role: role(&request.get_ref().role)? }).await };
-        respond(done.await.map(|()| v1::DeleteRoleResponse {}))
+        respond(result.await.map(|()| v1::DeleteRoleResponse {}))
     }
 
     async fn list_roles(

@@ -109,7 +109,7 @@ fn fuzz_copy_part() {
             _ => Part::Trailer(any(source)),
         };
         let mut bytes = v1::BackupPart { part: Some(part) }.encode_to_vec();
-        if source.flip() {
+        if source.boolean() {
             source.damage(&mut bytes);
         }
         let Ok(part) = v1::BackupPart::decode(&bytes[..]) else { return seen.count_damaged(false) };
@@ -140,7 +140,7 @@ fn fuzz_forwarded() {
     run!(|source, seen| {
         let Ok(mut envelope) = source.any::<Envelope>() else { return };
         let mut fragment = Vec::new();
-        if source.flip() {
+        if source.boolean() {
             let Some(all) = (0..=source.below(3)).map(|_| publish(source)).collect::<Option<Vec<_>>>() else {
                 return;
             };

@@ -37,7 +37,8 @@ pub(crate) struct Endpoints {
     pub(crate) is_restart: bool,
 }
 
-/// Serves until stopped. Each connection serves one request. It stays anonymous, so the port closes it after 10 s at the latest.
+/// Serves until stopped. Each connection serves one request. Its client is never identified, so the port closes the
+/// connection after 10 s at the latest.
 pub(crate) async fn serve(port: Port, endpoints: Endpoints, stop: CancellationToken) {
     let latest = Arc::new(Mutex::new(LatestMetrics { text: Weak::new(), rendered: Instant::now() }));
     let router = Router::new()

@@ -22,12 +22,19 @@ pub(crate) mod servers;
 mod session;
 
 use crate::auth::{CachedCaller, Caller};
+use crate::net::Admission;
 use quorate_machine::Answer;
 use quorate_types::{Reason, Refusal};
+use std::sync::Arc;
 
 /// The caller of a request. A request without one has no permissions.
 fn caller<R>(request: &tonic::Request<R>) -> CachedCaller {
     request.extensions().get::<Caller>().unwrap_or(&Caller::ANONYMOUS).with_cache()
+}
+
+/// The limits of the connection on which a request arrived. `None` if another node proxied the call.
+fn admission<R>(request: &tonic::Request<R>) -> Option<Arc<Admission>> {
+    request.extensions().get().cloned()
 }
 
 /// The refusal for an answer that does not belong to the operation.

@@ -88,17 +88,18 @@ impl NodeStatus {
             return Some(format!("the node is {why}"));
         }
         let (groups, me) = (self.groups(), self.me());
-        let placed = state.read(|s| {
+        let placed_count = state.read(|s| {
             s.node(me)?;
-            Some(placed_on(s, me))
+            Some(count_placed_groups(s, me))
         });
-        match placed.flatten() {
+        match placed_count.flatten() {
             None => return Some("the placement of groups on this node is not known yet".to_owned()),
-            Some(placed) if groups.len() <= placed => {
+            // The count excludes group 0, which also runs on every node.
+            Some(placed_count) if groups.len() <= placed_count => {
                 return Some(format!(
                     "only {} of {} groups are running on this node",
                     groups.len(),
-                    placed + 1
+                    placed_count + 1
                 ));
             }
             Some(_) => {}
@@ -109,8 +110,8 @@ impl NodeStatus {
     fn group_unready_reason(&self, group: &Group) -> Option<String> {
         let Sources { gateway, state, .. } = &*self.0;
         let (id, me, liveness) = (group.id(), gateway.me(), gateway.liveness());
-        let votes = state.read(|system| should_vote(system, group, me.node)).unwrap_or(true);
-        if !votes && id != GroupId::SYSTEM {
+        let must_vote = state.read(|system| should_vote(system, group, me.node)).unwrap_or(true);
+        if !must_vote && id != GroupId::SYSTEM {
             // The replica is being built or removed, and other nodes serve the group.
             return None;
         }
@@ -118,13 +119,13 @@ impl NodeStatus {
         // node because this one is ready could then lose the majority. A membership change takes effect when it is
         // appended (Raft §6) and is complete when it is applied, so check both.
         for members in [group.members(), group.applied_members()] {
-            if !votes && !members.learners.contains(&me) && !members.voters.contains(&me) {
+            if !must_vote && !members.learners.contains(&me) && !members.voters.contains(&me) {
                 return Some(format!("this node is not a member of group {id} yet"));
             }
-            if votes && !members.voters.contains(&me) {
+            if must_vote && !members.voters.contains(&me) {
                 return Some(format!("this node is not a voter of group {id} yet"));
             }
-            if votes && members.changing {
+            if must_vote && members.is_changing {
                 return Some(format!("the voters of group {id} are changing"));
             }
             if members.voters.iter().any(|voter| voter.node == me.node && *voter != me) {
@@ -154,12 +155,13 @@ impl NodeStatus {
             let shard = shard.unwrap_or_default();
             topics_max -= shard.topics.len();
             subscriptions_max -= shard.subscriptions.len();
-            let running = gateway.local_group(group.id());
+            let local_group = gateway.local_group(group.id());
             groups.push(GroupStats {
                 status: group.status(),
                 namespace: namespaces.get(&group.id()).cloned().unwrap_or_default(),
                 time_ahead: self.time_ahead(&group),
-                pending_operations: running.map_or(0, |running| running.forwarder.pending_operations()),
+                pending_operations: local_group
+                    .map_or(0, |local_group| local_group.forwarder.pending_operations()),
                 shard,
             });
         }
@@ -169,7 +171,7 @@ impl NodeStatus {
             cluster: gateway.cluster().to_string(),
             node: self.me().get(),
             machine_version: Machine::VERSION,
-            ready: self.unready_reason().is_none(),
+            is_ready: self.unready_reason().is_none(),
             started_at: (self.wall_clock().get() / 1_000).saturating_sub(self.uptime().as_secs()),
             memory: pressure.memory(),
             disk_low: shortage.disk,
@@ -213,6 +215,6 @@ fn should_vote(system: &System, group: &Group, node: NodeId) -> bool {
 }
 
 /// How many groups, without group 0, are placed on a node.
-fn placed_on(system: &System, node: NodeId) -> usize {
+fn count_placed_groups(system: &System, node: NodeId) -> usize {
     system.groups().iter().filter(|placement| placement.nodes.contains(&node)).count()
 }

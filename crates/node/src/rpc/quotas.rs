@@ -23,7 +23,7 @@ impl QuotasService {
         self.gateway.call(GroupId::SYSTEM, op, self.gateway.deadline()).await.map(drop)
     }
 
-    async fn all(&self) -> Result<Vec<v1::Quota>, Refusal> {
+    async fn list_quotas(&self) -> Result<Vec<v1::Quota>, Refusal> {
         let system = self.gateway.current_replica(GroupId::SYSTEM, self.gateway.deadline()).await?;
         let quotas = system.read(|m| m.system().map(|system| system.quotas())).unwrap_or_default();
         Ok(quotas.iter().map(quota_to_proto).collect())
@@ -64,25 +64,25 @@ impl Quotas for QuotasService {
         &self,
         _: Request<v1::ListQuotasRequest>,
     ) -> Result<Response<v1::ListQuotasResponse>, Status> {
-        self.gateway.respond(self.all().await.map(|quotas| v1::ListQuotasResponse { quotas }))
+        self.gateway.respond(self.list_quotas().await.map(|quotas| v1::ListQuotasResponse { quotas }))
     }
 }
 
-fn parse_scope(given: Option<&quota::Scope>) -> Result<QuotaTarget, Refusal> {
-    match given {
+fn parse_scope(scope: Option<&quota::Scope>) -> Result<QuotaTarget, Refusal> {
+    match scope {
         Some(quota::Scope::Namespace(name)) => Ok(QuotaTarget::Namespace(wire::namespace(name)?)),
         Some(quota::Scope::User(name)) => Ok(QuotaTarget::User(name.clone())),
         None => Err(Refusal::invalid("a quota must name a namespace or a user")),
     }
 }
 
-fn quota_to_proto((of, quota): (&QuotaTarget, &Quota)) -> v1::Quota {
-    let of = match of {
+fn quota_to_proto((target, quota): (&QuotaTarget, &Quota)) -> v1::Quota {
+    let target = match target {
         QuotaTarget::Namespace(name) => quota::Scope::Namespace(name.to_string()),
         QuotaTarget::User(name) => quota::Scope::User(name.clone()),
     };
     v1::Quota {
-        scope: Some(of),
+        scope: Some(target),
         messages_per_second: quota.messages_per_second,
         bytes_per_second: quota.bytes_per_second,
         streams_max: quota.streams_max,

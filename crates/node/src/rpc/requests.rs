@@ -43,14 +43,14 @@ impl RequestsService {
         if address.node == self.gateway.me().node {
             return self.inboxes.put(address.inbox, reply);
         }
-        let (target, at) = self.peer(address.node).ok_or_else(no_inbox)?;
+        let (target, peer_address) = self.peer(address.node).ok_or_else(no_inbox)?;
         let request = peer::ReplyRequest {
             link: Some(self.gateway.link(target)),
             token: address.inbox.to_vec().into(),
             reply: prost::Message::encode_to_vec(&reply).into(),
         };
         simulation::reached("reply put into another node's inbox");
-        let mut peer = self.gateway.peer(&at)?;
+        let mut peer = self.gateway.peer(&peer_address)?;
         match timeout(FORWARD_TIMEOUT, peer.reply(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(refusal_of(&status)),
@@ -80,16 +80,16 @@ impl Requests for RequestsService {
     ) -> Result<Response<Self::OpenInboxStream>, Status> {
         let token: Result<Token, _> = request.into_inner().token[..].try_into();
         let token = token.map_err(|_| status_of(&Refusal::invalid("the token must have 16 random bytes")))?;
-        let opened = self.inboxes.open(token).map_err(|r| status_of(&r))?;
-        let address = Address { node: self.gateway.me().node, inbox: opened.id }.to_string();
+        let inbox = self.inboxes.open(token).map_err(|r| status_of(&r))?;
+        let address = Address { node: self.gateway.me().node, inbox: inbox.id }.to_string();
         let draining = self.gateway.draining();
-        let state = (Some(address), opened, draining);
-        Ok(Response::new(Box::pin(futures::stream::unfold(state, next))))
+        let state = (Some(address), inbox, draining);
+        Ok(Response::new(Box::pin(futures::stream::unfold(state, next_event))))
     }
 
     async fn reply(&self, request: Request<v1::ReplyRequest>) -> Result<Response<v1::ReplyResponse>, Status> {
-        let done = self.put(request.into_inner()).await;
-        done.map(|()| Response::new(v1::ReplyResponse {})).map_err(|r| status_of(&r))
+        let result = self.put(request.into_inner()).await;
+        result.map(|()| Response::new(v1::ReplyResponse {})).map_err(|r| status_of(&r))
     }
 }
 
@@ -97,17 +97,17 @@ impl Requests for RequestsService {
 /// draining.
 type State = (Option<String>, InboxReceiver, CancellationToken);
 
-async fn next(
-    (address, mut opened, draining): State,
+async fn next_event(
+    (address, mut inbox, draining): State,
 ) -> Option<(Result<v1::OpenInboxResponse, Status>, State)> {
     let event = match address {
         Some(address) => InboxEvent::Opened(v1::InboxOpened { address }),
         None => tokio::select! {
             biased;
             () = draining.cancelled() => return None,
-            waiting = opened.replies.recv() => InboxEvent::Reply(waiting?.reply),
+            waiting = inbox.replies.recv() => InboxEvent::Reply(waiting?.reply),
         },
     };
     let response = v1::OpenInboxResponse { response: Some(event) };
-    Some((Ok(response), (None, opened, draining)))
+    Some((Ok(response), (None, inbox, draining)))
 }

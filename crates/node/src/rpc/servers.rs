@@ -44,7 +44,7 @@ use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
 
 /// How often the status of the health service is updated.
-const HEALTH_EVERY: Duration = Duration::from_millis(500);
+const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A request to the health or reflection service holds only the name of a service, symbol or file.
 const NAME_REQUEST_BYTES_MAX: usize = 1 << 10;
@@ -199,8 +199,8 @@ async fn report_health(
         let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
         reporter.set_service_status("", status).await;
         match source.get() {
-            Some(status) => sleep_until(status.schedule().next(HEALTH_EVERY)).await,
-            None => sleep(HEALTH_EVERY).await,
+            Some(status) => sleep_until(status.schedule().next(HEALTH_INTERVAL)).await,
+            None => sleep(HEALTH_INTERVAL).await,
         }
     }
 }

@@ -7,7 +7,7 @@
 use quorate_types::{GroupId, Reason, Refusal, SessionId};
 
 /// Number of low bits that hold the session number; the high bits hold the group ID. At a thousand new sessions per
-/// second, they last 34 years.
+/// second, the session numbers last 34 years.
 const SESSION_BITS: u32 = 40;
 const SESSION_MASK: u64 = (1 << SESSION_BITS) - 1;
 

@@ -14,7 +14,8 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// Larger commits use the page cache. From about this size it is no slower, and it keeps several requests in flight.
+/// Commits above this size use the page cache. From about this size the page cache is no slower than a direct write,
+/// and it keeps several requests in flight.
 const SMALL_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of buffers in one system call, on Linux (`UIO_MAXIOV`) and macOS.
 const IOV_MAX: usize = 1_024;
@@ -26,7 +27,7 @@ const ZEROS: [u8; PAGE] = [0; PAGE];
 /// The state of the commit thread.
 #[derive(Default)]
 pub(super) struct Committer {
-    memory: AlignedBuffer,
+    buffer: AlignedBuffer,
     target: Option<Target>,
 }
 
@@ -34,7 +35,8 @@ pub(super) struct Committer {
 struct Target {
     file: Arc<File>,
     direct: Option<DirectFile>,
-    /// The end offset of the last commit. The buffer begins with the bytes of its last page up to this offset.
+    /// The end offset of the last commit. The committer's buffer begins with the bytes from the start of that page up
+    /// to this offset.
     end: Option<u64>,
 }
 
@@ -42,7 +44,7 @@ struct Target {
 struct DirectFile {
     file: File,
     /// The required alignment of offsets, lengths and memory addresses.
-    block: usize,
+    block_bytes: usize,
 }
 
 /// A buffer that is aligned for direct writes. It holds a small commit and the preceding bytes of its first page.
@@ -50,6 +52,7 @@ struct DirectFile {
 struct AlignedBuffer {
     /// Empty until the first commit.
     bytes: Vec<u8>,
+    /// The offset of the first page-aligned byte in `bytes`.
     start: usize,
 }
 
@@ -67,36 +70,36 @@ impl Committer {
     /// Writes `parts` consecutively at `offset` and syncs. See [`super::DiskFile::commit_at`].
     pub(super) fn commit(&mut self, file: &Arc<File>, offset: u64, parts: &[Bytes]) -> io::Result<()> {
         // The target is put back only on success, so nothing cached is used after an error.
-        let known = self.target.take().filter(|target| Arc::ptr_eq(&target.file, file));
-        let mut target = known.unwrap_or_else(|| Target {
+        let cached_target = self.target.take().filter(|target| Arc::ptr_eq(&target.file, file));
+        let mut target = cached_target.unwrap_or_else(|| Target {
             file: Arc::clone(file),
             direct: DirectFile::open(file),
             end: None,
         });
-        let memory = self.memory.get();
+        let buffer = self.buffer.get();
         // The number of bytes before `offset` in its page.
-        let head = usize::try_from(offset % COMMIT_PAGE_BYTES).unwrap_or_default();
-        let page = offset - head as u64;
+        let head_bytes = usize::try_from(offset % COMMIT_PAGE_BYTES).unwrap_or_default();
+        let page_offset = offset - head_bytes as u64;
         if target.end != Some(offset) {
-            let before = memory.get_mut(..head).unwrap_or_default();
-            let filled = read_up_to(file, page, before)?;
-            before.get_mut(filled..).unwrap_or_default().fill(0);
+            let head = buffer.get_mut(..head_bytes).unwrap_or_default();
+            let filled = read_up_to(file, page_offset, head)?;
+            head.get_mut(filled..).unwrap_or_default().fill(0);
         }
         let len = parts.iter().map(Bytes::len).sum::<usize>();
-        let end = head + len;
+        let end = head_bytes + len;
         if len <= SMALL_BYTES_MAX {
-            copy_parts(parts, memory.get_mut(head..).unwrap_or_default());
-            memory.get_mut(end..end.next_multiple_of(PAGE)).unwrap_or_default().fill(0);
-            write_small(&mut target.direct, file, page, head..end, memory)?;
-            memory.copy_within(end / PAGE * PAGE..end, 0);
+            copy_parts(parts, buffer.get_mut(head_bytes..).unwrap_or_default());
+            buffer.get_mut(end..end.next_multiple_of(PAGE)).unwrap_or_default().fill(0);
+            write_small(&mut target.direct, file, page_offset, head_bytes..end, buffer)?;
+            buffer.copy_within(end / PAGE * PAGE..end, 0);
         } else {
             let pad = ZEROS.get(..end.next_multiple_of(PAGE) - end).unwrap_or_default();
-            let mut slices = vec![IoSlice::new(memory.get(..head).unwrap_or_default())];
+            let mut slices = vec![IoSlice::new(buffer.get(..head_bytes).unwrap_or_default())];
             slices.extend(parts.iter().map(|part| IoSlice::new(part)));
             slices.push(IoSlice::new(pad));
-            write_all_vectored(file, page, &mut slices)?;
+            write_all_vectored(file, page_offset, &mut slices)?;
             file.sync_data().map_err(sync_error)?;
-            copy_tail(parts, memory.get_mut(..end % PAGE).unwrap_or_default());
+            copy_tail(parts, buffer.get_mut(..end % PAGE).unwrap_or_default());
         }
         target.end = Some(offset + len as u64);
         self.target = Some(target);
@@ -116,8 +119,9 @@ impl DirectFile {
         let direct = open(format!("/proc/self/fd/{}", file.as_raw_fd()), flags, Mode::empty()).ok()?;
         // The alignment fields are zero if the file system does not report them.
         let stat = statx(&direct, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
-        let block = usize::try_from(stat.stx_dio_offset_align.max(stat.stx_dio_mem_align)).ok()?;
-        (block > 0 && PAGE.is_multiple_of(block)).then(|| Self { file: File::from(direct), block })
+        let block_bytes = usize::try_from(stat.stx_dio_offset_align.max(stat.stx_dio_mem_align)).ok()?;
+        (block_bytes > 0 && PAGE.is_multiple_of(block_bytes))
+            .then(|| Self { file: File::from(direct), block_bytes })
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -126,18 +130,19 @@ impl DirectFile {
     }
 }
 
-/// Writes the blocks that contain the range `new` of `memory`, and syncs. `memory` begins at the file offset `page`.
+/// Writes the device blocks that contain `new_range` of `memory`, and syncs. `memory` begins at `page_offset` in the
+/// file.
 fn write_small(
     direct: &mut Option<DirectFile>,
     file: &File,
-    page: u64,
-    new: std::ops::Range<usize>,
-    memory: &[u8],
+    page_offset: u64,
+    new_range: std::ops::Range<usize>,
+    buffer: &[u8],
 ) -> io::Result<()> {
-    if let Some(DirectFile { file, block }) = direct {
-        let from = new.start / *block * *block;
-        let blocks = memory.get(from..new.end.next_multiple_of(*block)).unwrap_or_default();
-        match file.write_all_at(blocks, page + from as u64) {
+    if let Some(DirectFile { file, block_bytes }) = direct {
+        let from = new_range.start / *block_bytes * *block_bytes;
+        let blocks = buffer.get(from..new_range.end.next_multiple_of(*block_bytes)).unwrap_or_default();
+        match file.write_all_at(blocks, page_offset + from as u64) {
             Ok(()) => return file.sync_data().map_err(sync_error),
             // The file system rejects the direct write. Fall back to the page cache.
             Err(error) if error.kind() == ErrorKind::InvalidInput => {}
@@ -146,28 +151,28 @@ fn write_small(
         }
     }
     *direct = None;
-    file.write_all_at(memory.get(..new.end.next_multiple_of(PAGE)).unwrap_or_default(), page)?;
+    file.write_all_at(buffer.get(..new_range.end.next_multiple_of(PAGE)).unwrap_or_default(), page_offset)?;
     file.sync_data().map_err(sync_error)
 }
 
 /// Copies `parts` consecutively to the beginning of `memory`.
-fn copy_parts(parts: &[Bytes], memory: &mut [u8]) {
-    let mut at = 0;
+fn copy_parts(parts: &[Bytes], buffer: &mut [u8]) {
+    let mut offset = 0;
     for part in parts {
-        if let Some(destination) = memory.get_mut(at..at + part.len()) {
+        if let Some(destination) = buffer.get_mut(offset..offset + part.len()) {
             destination.copy_from_slice(part);
         }
-        at += part.len();
+        offset += part.len();
     }
 }
 
-/// Fills `end` with the last bytes of `parts`.
-fn copy_tail(parts: &[Bytes], end: &mut [u8]) {
-    let mut remaining = end.len();
+/// Fills `tail` with the last bytes of `parts`.
+fn copy_tail(parts: &[Bytes], tail: &mut [u8]) {
+    let mut remaining = tail.len();
     for part in parts.iter().rev() {
         let len = part.len().min(remaining);
         if let (Some(destination), Some(last)) =
-            (end.get_mut(remaining - len..remaining), part.get(part.len() - len..))
+            (tail.get_mut(remaining - len..remaining), part.get(part.len() - len..))
         {
             destination.copy_from_slice(last);
         }
@@ -179,8 +184,8 @@ fn copy_tail(parts: &[Bytes], end: &mut [u8]) {
 fn write_all_vectored(file: &File, mut offset: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
-        let some = slices.get(..slices.len().min(IOV_MAX)).unwrap_or_default();
-        match rustix::io::pwritev(file, some, offset) {
+        let batch = slices.get(..slices.len().min(IOV_MAX)).unwrap_or_default();
+        match rustix::io::pwritev(file, batch, offset) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),
             Ok(written) => {
                 offset += written as u64;
@@ -208,7 +213,7 @@ mod tests {
         for n in 1..6 {
             // No file system accepts direct writes with an alignment of one byte.
             if let Some(direct) = committer.target.as_mut().and_then(|target| target.direct.as_mut()) {
-                direct.block = 1;
+                direct.block_bytes = 1;
             }
             let part = Bytes::from(vec![n; 1_500]);
             committer.commit(&file, expected.len() as u64, std::slice::from_ref(&part)).unwrap();

@@ -69,9 +69,9 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Writes all of `bytes` at `offset`, extending the file when needed.
     fn write_at(&self, offset: u64, bytes: Bytes) -> DiskFuture<()>;
 
-    /// Writes `parts` consecutively at `offset` and syncs. This is one operation so that a group commit switches
-    /// threads only once. It takes several parts so that large buffers need not be copied. All references to the parts
-    /// are dropped before the future completes.
+    /// Performs a *commit*: writes `parts` consecutively at `offset` and syncs. This is one operation so that each
+    /// write to the log switches threads only once. It takes several parts so that large buffers need not be copied.
+    /// All references to the parts are dropped before the future completes.
     ///
     /// Use commits only to append. A commit may write zeros after the parts up to the end of their last 4,096-byte
     /// page, which can extend the file. No other write may touch that page while commits continue.

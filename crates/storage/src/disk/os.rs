@@ -41,7 +41,7 @@ pub enum DiskOpenError {
 
 /// A data directory that is locked by this process. Blocking calls run on dedicated threads.
 ///
-/// Commits have their own thread, so a group commit never waits for a read.
+/// Commits ([`DiskFile::commit_at`]) have their own thread, so a write to the log never waits for a read.
 #[derive(Clone)]
 pub struct OsDisk {
     inner: Arc<Inner>,
@@ -52,7 +52,7 @@ struct Inner {
     commit_thread: ThreadPool,
     /// The state of the commit thread.
     committer: Arc<Mutex<Committer>>,
-    general: ThreadPool,
+    general_pool: ThreadPool,
 }
 
 impl OsDisk {
@@ -63,25 +63,25 @@ impl OsDisk {
     /// [`DiskOpenError::Locked`] if another process holds the lock.
     pub fn open(root: impl AsRef<Path>) -> Result<Self, DiskOpenError> {
         let root = root.as_ref().to_path_buf();
-        let failed = |source| DiskOpenError::Io { path: root.clone(), source };
-        fs::create_dir_all(&root).map_err(failed)?;
+        let io_error = |source| DiskOpenError::Io { path: root.clone(), source };
+        fs::create_dir_all(&root).map_err(io_error)?;
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
             .read(true)
             .write(true)
             .open(root.join(LOCK))
-            .map_err(failed)?;
+            .map_err(io_error)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(DiskOpenError::Locked { path: root }),
-            Err(TryLockError::Error(source)) => return Err(failed(source)),
+            Err(TryLockError::Error(source)) => return Err(io_error(source)),
         }
         let lock = Arc::new(lock);
-        let commit_thread = ThreadPool::start("quorate-commit", 1, Arc::clone(&lock)).map_err(failed)?;
-        let general = ThreadPool::start("quorate-disk", GENERAL_THREADS, lock).map_err(failed)?;
+        let commit_thread = ThreadPool::start("quorate-commit", 1, Arc::clone(&lock)).map_err(io_error)?;
+        let general_pool = ThreadPool::start("quorate-disk", GENERAL_THREADS, lock).map_err(io_error)?;
         let committer = Arc::default();
-        Ok(Self { inner: Arc::new(Inner { root, commit_thread, committer, general }) })
+        Ok(Self { inner: Arc::new(Inner { root, commit_thread, committer, general_pool }) })
     }
 
     /// Returns the path of the data directory.
@@ -90,19 +90,20 @@ impl OsDisk {
         &self.inner.root
     }
 
-    fn general<T, F>(&self, path: &str, call: F) -> DiskFuture<T>
+    /// Runs `call` on the general thread pool, with `path` resolved against the data directory.
+    fn run_on_path<T, F>(&self, path: &str, call: F) -> DiskFuture<T>
     where
         T: Send + 'static,
         F: FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
     {
         let path = self.inner.root.join(path);
-        self.inner.general.call(move || call(path))
+        self.inner.general_pool.call(move || call(path))
     }
 }
 
 impl Disk for OsDisk {
     fn list(&self, dir: &str) -> DiskFuture<Vec<String>> {
-        self.general(dir, |path| {
+        self.run_on_path(dir, |path| {
             let mut names = Vec::new();
             for entry in fs::read_dir(path)? {
                 // Quorate creates only UTF-8 names, so other names can be ignored.
@@ -117,31 +118,31 @@ impl Disk for OsDisk {
 
     fn open(&self, path: &str, create: bool) -> DiskFuture<Arc<dyn DiskFile>> {
         let inner = Arc::clone(&self.inner);
-        self.general(path, move |path| {
+        self.run_on_path(path, move |path| {
             let file = OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
             Ok(Arc::new(OsFile { file: Arc::new(file), inner }) as Arc<dyn DiskFile>)
         })
     }
 
     fn create_dir(&self, path: &str) -> DiskFuture<()> {
-        self.general(path, fs::create_dir_all)
+        self.run_on_path(path, fs::create_dir_all)
     }
 
     fn remove(&self, path: &str) -> DiskFuture<()> {
-        self.general(path, fs::remove_file)
+        self.run_on_path(path, fs::remove_file)
     }
 
     fn rename(&self, from: &str, to: &str) -> DiskFuture<()> {
         let to = self.inner.root.join(to);
-        self.general(from, move |from| fs::rename(from, to))
+        self.run_on_path(from, move |from| fs::rename(from, to))
     }
 
     fn sync_dir(&self, dir: &str) -> DiskFuture<()> {
-        self.general(dir, |path| File::open(path)?.sync_all())
+        self.run_on_path(dir, |path| File::open(path)?.sync_all())
     }
 
     fn free_bytes(&self) -> DiskFuture<u64> {
-        self.general("", |path| {
+        self.run_on_path("", |path| {
             let stats = rustix::fs::statvfs(path)?;
             // `f_bavail` excludes the blocks that are reserved for root.
             Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
@@ -162,12 +163,12 @@ struct OsFile {
 impl DiskFile for OsFile {
     fn size(&self) -> DiskFuture<u64> {
         let file = Arc::clone(&self.file);
-        self.inner.general.call(move || Ok(file.metadata()?.len()))
+        self.inner.general_pool.call(move || Ok(file.metadata()?.len()))
     }
 
     fn read_at(&self, offset: u64, len: usize) -> DiskFuture<Bytes> {
         let file = Arc::clone(&self.file);
-        self.inner.general.call(move || {
+        self.inner.general_pool.call(move || {
             let mut bytes = vec![0; len];
             let filled = read_up_to(&file, offset, &mut bytes)?;
             bytes.truncate(filled);
@@ -177,7 +178,7 @@ impl DiskFile for OsFile {
 
     fn write_at(&self, offset: u64, bytes: Bytes) -> DiskFuture<()> {
         let file = Arc::clone(&self.file);
-        self.inner.general.call(move || file.write_all_at(&bytes, offset))
+        self.inner.general_pool.call(move || file.write_all_at(&bytes, offset))
     }
 
     fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
@@ -191,12 +192,12 @@ impl DiskFile for OsFile {
 
     fn sync(&self) -> DiskFuture<()> {
         let file = Arc::clone(&self.file);
-        self.inner.general.call(move || file.sync_data().map_err(sync_error))
+        self.inner.general_pool.call(move || file.sync_data().map_err(sync_error))
     }
 
     fn truncate(&self, len: u64) -> DiskFuture<()> {
         let file = Arc::clone(&self.file);
-        self.inner.general.call(move || file.set_len(len))
+        self.inner.general_pool.call(move || file.set_len(len))
     }
 }
 
@@ -224,7 +225,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let disk = OsDisk::open(directory.path()).unwrap();
         let (finish, wait) = mpsc::channel::<()>();
-        let call = disk.general("", move |_| wait.recv().map_err(io::Error::other));
+        let call = disk.run_on_path("", move |_| wait.recv().map_err(io::Error::other));
         drop(disk);
         assert!(matches!(OsDisk::open(directory.path()), Err(DiskOpenError::Locked { .. })));
         finish.send(()).unwrap();

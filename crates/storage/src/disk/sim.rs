@@ -40,14 +40,15 @@ struct State {
     sync_failure: io::ErrorKind,
     /// Number of operations that succeed before the power is cut.
     operations_left: Option<u64>,
+    /// Number of successful file syncs.
     syncs: u64,
 }
 
-fn power_lost() -> io::Error {
+fn power_lost_error() -> io::Error {
     io::Error::other("the simulated machine has lost power")
 }
 
-fn full() -> io::Error {
+fn disk_full_error() -> io::Error {
     io::Error::new(io::ErrorKind::StorageFull, "the simulated disk is full")
 }
 
@@ -125,7 +126,7 @@ impl SimDisk {
 
     /// Returns true if the limit of [`SimDisk::cut_power_after`] has been reached.
     #[must_use]
-    pub fn is_cut(&self) -> bool {
+    pub fn is_power_cut(&self) -> bool {
         self.lock().operations_left == Some(0)
     }
 
@@ -180,7 +181,7 @@ impl SimDisk {
     /// Returns the total size of all files in bytes.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
-        self.lock().files.used()
+        self.lock().files.used_bytes()
     }
 
     /// Returns the number of successful file syncs.
@@ -198,37 +199,38 @@ impl State {
     /// Counts one operation. Fails if the mount is invalid or the power has been cut.
     fn count_operation(&mut self, epoch: u64) -> io::Result<()> {
         if epoch != self.epoch || self.operations_left == Some(0) {
-            return Err(power_lost());
+            return Err(power_lost_error());
         }
-        if let Some(left) = &mut self.operations_left {
-            *left -= 1;
+        if let Some(remaining) = &mut self.operations_left {
+            *remaining -= 1;
         }
         Ok(())
     }
 
     fn write(&mut self, inode: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let offset = usize::try_from(offset).map_err(|_| full())?;
+        let offset = usize::try_from(offset).map_err(|_| disk_full_error())?;
         let len = self.files.bytes(inode)?.len();
-        let grows = (offset + bytes.len()).saturating_sub(len) as u64;
-        let room = self.capacity_bytes.saturating_sub(self.files.used());
-        if grows > room {
-            let fits = usize::try_from(room).unwrap_or(usize::MAX).saturating_add(len).saturating_sub(offset);
-            self.files.write(inode, offset, bytes.get(..fits).unwrap_or_default())?;
-            return Err(full());
+        let growth_bytes = (offset + bytes.len()).saturating_sub(len) as u64;
+        let free_bytes = self.capacity_bytes.saturating_sub(self.files.used_bytes());
+        if growth_bytes > free_bytes {
+            let fitting_len =
+                usize::try_from(free_bytes).unwrap_or(usize::MAX).saturating_add(len).saturating_sub(offset);
+            self.files.write(inode, offset, bytes.get(..fitting_len).unwrap_or_default())?;
+            return Err(disk_full_error());
         }
         self.files.write(inode, offset, bytes)
     }
 
-    fn sync(&mut self, inode: u64, reported: &Mutex<u64>) -> io::Result<()> {
+    fn sync(&mut self, inode: u64, reported_failures: &Mutex<u64>) -> io::Result<()> {
         match &mut self.syncs_left {
             Some(0) => {
                 self.syncs_left = None;
                 self.files.fail_write(inode)?;
             }
-            Some(left) => *left -= 1,
+            Some(remaining) => *remaining -= 1,
             None => {}
         }
-        if !self.files.sync(inode, &mut reported.lock().unwrap_or_else(PoisonError::into_inner))? {
+        if !self.files.sync(inode, &mut reported_failures.lock().unwrap_or_else(PoisonError::into_inner))? {
             let failure = io::Error::new(self.sync_failure, "the simulated disk failed a write");
             return Err(sync_error(failure));
         }
@@ -278,8 +280,8 @@ impl Disk for Mount {
         let (path, mount) = (path.to_owned(), self.clone());
         self.call(move |state| {
             let inode = state.files.open(&path, create)?;
-            let reported = Arc::new(Mutex::new(state.files.sample_failures(inode)?));
-            Ok(Arc::new(SimFile { mount, inode, reported }) as Arc<dyn DiskFile>)
+            let reported_failures = Arc::new(Mutex::new(state.files.sample_failures(inode)?));
+            Ok(Arc::new(SimFile { mount, inode, reported_failures }) as Arc<dyn DiskFile>)
         })
     }
 
@@ -310,7 +312,7 @@ impl Disk for Mount {
     }
 
     fn free_bytes(&self) -> DiskFuture<u64> {
-        self.call(|state| Ok(state.capacity_bytes.saturating_sub(state.files.used())))
+        self.call(|state| Ok(state.capacity_bytes.saturating_sub(state.files.used_bytes())))
     }
 
     fn random(&self) -> u64 {
@@ -322,7 +324,7 @@ struct SimFile {
     mount: Mount,
     inode: u64,
     /// The number of write failures of the file that this handle has already reported.
-    reported: Arc<Mutex<u64>>,
+    reported_failures: Arc<Mutex<u64>>,
 }
 
 impl DiskFile for SimFile {
@@ -348,7 +350,8 @@ impl DiskFile for SimFile {
     }
 
     fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
-        let (inode, mount, reported) = (self.inode, self.mount.clone(), Arc::clone(&self.reported));
+        let (inode, mount, reported_failures) =
+            (self.inode, self.mount.clone(), Arc::clone(&self.reported_failures));
         let mut bytes = parts.concat();
         drop(parts);
         // Pad to a whole page, as the production disk may do.
@@ -362,17 +365,19 @@ impl DiskFile for SimFile {
             // The sender lives in `shared`, so the wait cannot fail.
             let _ = stalled.wait_for(|stalled| !stalled).await;
             write.await?;
-            mount.call(move |state| state.sync(inode, &reported)).await
+            mount.call(move |state| state.sync(inode, &reported_failures)).await
         })
     }
 
     fn sync(&self) -> DiskFuture<()> {
-        let (inode, reported) = (self.inode, Arc::clone(&self.reported));
-        self.mount.call(move |state| state.sync(inode, &reported))
+        let (inode, reported_failures) = (self.inode, Arc::clone(&self.reported_failures));
+        self.mount.call(move |state| state.sync(inode, &reported_failures))
     }
 
     fn truncate(&self, len: u64) -> DiskFuture<()> {
         let inode = self.inode;
-        self.mount.call(move |state| state.files.truncate(inode, usize::try_from(len).map_err(|_| full())?))
+        self.mount.call(move |state| {
+            state.files.truncate(inode, usize::try_from(len).map_err(|_| disk_full_error())?)
+        })
     }
 }

@@ -10,7 +10,7 @@ const SECTOR: usize = 512;
 /// The unit that the kernel reads, in bytes.
 const PAGE: usize = 4096;
 
-fn unreadable() -> io::Error {
+fn unreadable_error() -> io::Error {
     io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error())
 }
 
@@ -22,29 +22,29 @@ enum Change {
 }
 
 impl Change {
-    fn apply(&self, to: &mut Vec<u8>) {
+    fn apply(&self, content: &mut Vec<u8>) {
         match self {
             Self::Write { offset, bytes } => {
                 let end = offset + bytes.len();
-                if to.len() < end {
-                    to.resize(end, 0);
+                if content.len() < end {
+                    content.resize(end, 0);
                 }
-                if let Some(destination) = to.get_mut(*offset..end) {
+                if let Some(destination) = content.get_mut(*offset..end) {
                     destination.copy_from_slice(bytes);
                 }
             }
-            Self::Truncate(len) => to.resize(*len, 0),
+            Self::Truncate(len) => content.resize(*len, 0),
         }
     }
 
     /// Applies a random subset of the sectors of a write, as a power cut may.
-    fn apply_torn(&self, to: &mut Vec<u8>, rng: &mut Rng) {
+    fn apply_torn(&self, content: &mut Vec<u8>, rng: &mut Rng) {
         let Self::Write { offset, bytes } = self else {
-            return self.apply(to);
+            return self.apply(content);
         };
         for (number, sector) in bytes.chunks(SECTOR).enumerate() {
             if rng.one_in(2) {
-                Self::Write { offset: offset + number * SECTOR, bytes: sector.to_vec() }.apply(to);
+                Self::Write { offset: offset + number * SECTOR, bytes: sector.to_vec() }.apply(content);
             }
         }
     }
@@ -56,7 +56,7 @@ struct Inode {
     current: Vec<u8>,
     pending: Vec<Change>,
     /// The offset of the last write that was not all zeros.
-    last_write: usize,
+    last_write_offset: usize,
     failures: Failures,
     /// Pages with a sector that cannot be read.
     lost_pages: BTreeSet<usize>,
@@ -67,10 +67,11 @@ impl Inode {
     /// sector. A partial write of such a page fails, because it would have to read the rest.
     fn remap_pages(&mut self, from: usize, to: usize) -> io::Result<()> {
         let to = if to >= self.current.len() { to.next_multiple_of(PAGE) } else { to };
-        let touched: Vec<usize> = self.lost_pages.range(from / PAGE..to.div_ceil(PAGE)).copied().collect();
-        for page in touched {
+        let touched_pages: Vec<usize> =
+            self.lost_pages.range(from / PAGE..to.div_ceil(PAGE)).copied().collect();
+        for page in touched_pages {
             if from > page * PAGE || to < (page + 1) * PAGE {
-                return Err(unreadable());
+                return Err(unreadable_error());
             }
             self.lost_pages.remove(&page);
         }
@@ -84,25 +85,25 @@ impl Inode {
 #[derive(Debug, Default)]
 struct Failures {
     count: u64,
-    unreported: bool,
+    has_unreported: bool,
 }
 
 impl Failures {
     fn add(&mut self) {
-        self.count += u64::from(!self.unreported);
-        self.unreported = true;
+        self.count += u64::from(!self.has_unreported);
+        self.has_unreported = true;
     }
 
     /// Returns the initial count of reported failures for a new handle.
     fn sample(&self) -> u64 {
-        self.count - u64::from(self.unreported)
+        self.count - u64::from(self.has_unreported)
     }
 
     /// Returns true if the handle has a failure to report, and marks the failure as reported.
-    fn report(&mut self, reported: &mut u64) -> bool {
-        let has_new_failure = *reported != self.count;
-        self.unreported &= !has_new_failure;
-        *reported = self.count;
+    fn report(&mut self, reported_failures: &mut u64) -> bool {
+        let has_new_failure = *reported_failures != self.count;
+        self.has_unreported &= !has_new_failure;
+        *reported_failures = self.count;
         has_new_failure
     }
 }
@@ -117,11 +118,11 @@ pub(super) struct Files {
     /// The inode of each path if a power cut loses all unsynced name changes.
     durable_names: BTreeMap<String, u64>,
     /// Name changes whose directory has not been synced. Each is atomic: a rename never leaves both names or neither.
-    unsynced: Vec<Vec<(String, Option<u64>)>>,
+    unsynced_names: Vec<Vec<(String, Option<u64>)>>,
     dirs: BTreeSet<String>,
 }
 
-fn missing(path: &str) -> io::Error {
+fn not_found_error(path: &str) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("{path}: no such file"))
 }
 
@@ -129,8 +130,8 @@ fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
-fn apply_name_change(names: &mut BTreeMap<String, u64>, step: &[(String, Option<u64>)]) {
-    for (path, inode) in step {
+fn apply_name_change(names: &mut BTreeMap<String, u64>, name_change: &[(String, Option<u64>)]) {
+    for (path, inode) in name_change {
         match inode {
             Some(inode) => names.insert(path.clone(), *inode),
             None => names.remove(path),
@@ -141,11 +142,11 @@ fn apply_name_change(names: &mut BTreeMap<String, u64>, step: &[(String, Option<
 impl Files {
     pub(super) fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         if !dir.is_empty() && !self.dirs.contains(dir) {
-            return Err(missing(dir));
+            return Err(not_found_error(dir));
         }
-        let inside =
+        let child_name =
             |path: &String| (parent(path) == dir).then(|| path.rsplit('/').next().unwrap_or(path).to_owned());
-        let names: BTreeSet<String> = self.names.keys().chain(&self.dirs).filter_map(inside).collect();
+        let names: BTreeSet<String> = self.names.keys().chain(&self.dirs).filter_map(child_name).collect();
         Ok(names.into_iter().collect())
     }
 
@@ -154,7 +155,7 @@ impl Files {
             return Ok(*inode);
         }
         if !create || (!parent(path).is_empty() && !self.dirs.contains(parent(path))) {
-            return Err(missing(path));
+            return Err(not_found_error(path));
         }
         self.next_inode += 1;
         self.inodes.insert(self.next_inode, Inode::default());
@@ -163,24 +164,24 @@ impl Files {
     }
 
     pub(super) fn create_dir(&mut self, path: &str) {
-        let mut at = path;
-        while !at.is_empty() {
-            self.dirs.insert(at.to_owned());
-            at = parent(at);
+        let mut dir = path;
+        while !dir.is_empty() {
+            self.dirs.insert(dir.to_owned());
+            dir = parent(dir);
         }
     }
 
     pub(super) fn remove(&mut self, path: &str) -> io::Result<()> {
         if !self.names.contains_key(path) {
-            return Err(missing(path));
+            return Err(not_found_error(path));
         }
         self.change_names(vec![(path.to_owned(), None)]);
         Ok(())
     }
 
-    fn change_names(&mut self, step: Vec<(String, Option<u64>)>) {
-        apply_name_change(&mut self.names, &step);
-        self.unsynced.push(step);
+    fn change_names(&mut self, name_change: Vec<(String, Option<u64>)>) {
+        apply_name_change(&mut self.names, &name_change);
+        self.unsynced_names.push(name_change);
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -189,37 +190,37 @@ impl Files {
             return Ok(());
         }
         if !self.dirs.contains(from) {
-            return Err(missing(from));
+            return Err(not_found_error(from));
         }
         // A directory rename is atomic and immediately durable. No tested property depends on it being interrupted.
-        for step in std::mem::take(&mut self.unsynced) {
-            apply_name_change(&mut self.durable_names, &step);
+        for name_change in std::mem::take(&mut self.unsynced_names) {
+            apply_name_change(&mut self.durable_names, &name_change);
         }
-        let inside = format!("{from}/");
-        let moved = |path: &String| {
+        let prefix = format!("{from}/");
+        let new_path = |path: &String| {
             if path == from {
                 Some(to.to_owned())
             } else {
-                path.strip_prefix(&inside).map(|rest| format!("{to}/{rest}"))
+                path.strip_prefix(&prefix).map(|rest| format!("{to}/{rest}"))
             }
         };
         for names in [&mut self.names, &mut self.durable_names] {
             *names = std::mem::take(names)
                 .into_iter()
-                .map(|(path, inode)| (moved(&path).unwrap_or(path), inode))
+                .map(|(path, inode)| (new_path(&path).unwrap_or(path), inode))
                 .collect();
         }
         self.dirs =
-            std::mem::take(&mut self.dirs).into_iter().map(|path| moved(&path).unwrap_or(path)).collect();
+            std::mem::take(&mut self.dirs).into_iter().map(|path| new_path(&path).unwrap_or(path)).collect();
         Ok(())
     }
 
     pub(super) fn sync_dir(&mut self, dir: &str) {
-        for step in std::mem::take(&mut self.unsynced) {
-            if step.iter().any(|(path, _)| parent(path) == dir) {
-                apply_name_change(&mut self.durable_names, &step);
+        for name_change in std::mem::take(&mut self.unsynced_names) {
+            if name_change.iter().any(|(path, _)| parent(path) == dir) {
+                apply_name_change(&mut self.durable_names, &name_change);
             } else {
-                self.unsynced.push(step);
+                self.unsynced_names.push(name_change);
             }
         }
         self.drop_unlinked();
@@ -241,7 +242,7 @@ impl Files {
         inode.remap_pages(offset, offset + bytes.len())?;
         let change = Change::Write { offset, bytes: bytes.to_vec() };
         if bytes.iter().any(|byte| *byte != 0) {
-            inode.last_write = offset;
+            inode.last_write_offset = offset;
         }
         change.apply(&mut inode.current);
         inode.pending.push(change);
@@ -262,12 +263,12 @@ impl Files {
 
     /// Makes the pending changes durable. Returns false if the file has a write failure that this handle has not
     /// reported yet.
-    pub(super) fn sync(&mut self, inode: u64, reported: &mut u64) -> io::Result<bool> {
+    pub(super) fn sync(&mut self, inode: u64, reported_failures: &mut u64) -> io::Result<bool> {
         let inode = self.inode(inode)?;
         for change in std::mem::take(&mut inode.pending) {
             change.apply(&mut inode.durable);
         }
-        Ok(!inode.failures.report(reported))
+        Ok(!inode.failures.report(reported_failures))
     }
 
     /// Simulates a failed writeback. As on Linux ("fsyncgate"), the pending bytes stay readable but are never written.
@@ -280,7 +281,7 @@ impl Files {
 
     /// Flips one bit in both the current and the durable content.
     pub(super) fn flip(&mut self, path: &str, offset: usize, bit: u8) -> io::Result<()> {
-        let inode = *self.names.get(path).ok_or_else(|| missing(path))?;
+        let inode = *self.names.get(path).ok_or_else(|| not_found_error(path))?;
         let inode = self.inode(inode)?;
         for bytes in [&mut inode.current, &mut inode.durable] {
             if let Some(byte) = bytes.get_mut(offset) {
@@ -291,7 +292,7 @@ impl Files {
     }
 
     pub(super) fn lose_sector(&mut self, path: &str, offset: u64) -> io::Result<()> {
-        let inode = *self.names.get(path).ok_or_else(|| missing(path))?;
+        let inode = *self.names.get(path).ok_or_else(|| not_found_error(path))?;
         let page = usize::try_from(offset).unwrap_or(usize::MAX) / PAGE;
         self.inode(inode)?.lost_pages.insert(page);
         Ok(())
@@ -302,13 +303,14 @@ impl Files {
         let inode = self.inode(inode)?;
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
         let to = from.saturating_add(len).min(inode.current.len());
-        let lost = from < to && inode.lost_pages.range(from / PAGE..to.div_ceil(PAGE)).next().is_some();
-        if lost { Err(unreadable()) } else { Ok(()) }
+        let is_unreadable =
+            from < to && inode.lost_pages.range(from / PAGE..to.div_ceil(PAGE)).next().is_some();
+        if is_unreadable { Err(unreadable_error()) } else { Ok(()) }
     }
 
     /// Truncates both the current and the durable content of a file.
     pub(super) fn truncate_durably(&mut self, path: &str, len: usize) -> io::Result<()> {
-        let inode = *self.names.get(path).ok_or_else(|| missing(path))?;
+        let inode = *self.names.get(path).ok_or_else(|| not_found_error(path))?;
         let inode = self.inode(inode)?;
         inode.current.truncate(len);
         inode.durable.truncate(len);
@@ -320,12 +322,13 @@ impl Files {
     pub(super) fn extents(&self) -> Vec<(String, u64, u64)> {
         let extent = |(path, inode): (&String, &u64)| {
             let inode = self.inodes.get(inode)?;
-            Some((path.clone(), inode.current.len() as u64, inode.last_write as u64))
+            Some((path.clone(), inode.current.len() as u64, inode.last_write_offset as u64))
         };
         self.names.iter().filter_map(extent).collect()
     }
 
-    pub(super) fn used(&self) -> u64 {
+    /// Returns the total size of all files in bytes.
+    pub(super) fn used_bytes(&self) -> u64 {
         self.names
             .values()
             .filter_map(|inode| self.inodes.get(inode))
@@ -352,9 +355,9 @@ impl Files {
 
     /// Randomly keeps or discards each unsynced name change.
     fn resolve_unsynced_names(&mut self, rng: &mut Rng) {
-        for step in std::mem::take(&mut self.unsynced) {
+        for name_change in std::mem::take(&mut self.unsynced_names) {
             if rng.one_in(2) {
-                apply_name_change(&mut self.durable_names, &step);
+                apply_name_change(&mut self.durable_names, &name_change);
             }
         }
         self.names.clone_from(&self.durable_names);
@@ -363,11 +366,11 @@ impl Files {
     fn drop_unlinked(&mut self) {
         // POSIX keeps an unlinked file readable while it is open. Open handles are not tracked, so up to 64 such files
         // are kept.
-        let steps = self.unsynced.iter().flatten().filter_map(|(_, inode)| *inode);
-        let named: BTreeSet<u64> =
-            self.names.values().chain(self.durable_names.values()).copied().chain(steps).collect();
-        if self.inodes.len() > named.len() + 64 {
-            self.inodes.retain(|inode, _| named.contains(inode));
+        let unsynced_inodes = self.unsynced_names.iter().flatten().filter_map(|(_, inode)| *inode);
+        let linked_inodes: BTreeSet<u64> =
+            self.names.values().chain(self.durable_names.values()).copied().chain(unsynced_inodes).collect();
+        if self.inodes.len() > linked_inodes.len() + 64 {
+            self.inodes.retain(|inode, _| linked_inodes.contains(inode));
         }
     }
 }

@@ -13,7 +13,7 @@ type Job = Box<dyn FnOnce() + Send>;
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Job>,
-    closed: bool,
+    is_closed: bool,
 }
 
 /// A FIFO queue of jobs and the threads that run them. When the pool is dropped, the threads finish the queued jobs and
@@ -45,25 +45,25 @@ impl ThreadPool {
         T: Send + 'static,
         F: FnOnce() -> io::Result<T> + Send + 'static,
     {
-        let (answer, wait) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let directory_lock = Arc::clone(&self.directory_lock);
         let job: Job = Box::new(move || {
             let result = call();
             drop(directory_lock);
             // The caller may have dropped the future, in which case the result is discarded.
-            let _ = answer.send(result);
+            let _ = sender.send(result);
         });
         self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).jobs.push_back(job);
         self.shared.1.notify_one();
         Box::pin(
-            async move { wait.await.unwrap_or_else(|_| Err(io::Error::other("the disk thread exited"))) },
+            async move { receiver.await.unwrap_or_else(|_| Err(io::Error::other("the disk thread exited"))) },
         )
     }
 }
 
 impl Drop for ThreadPool {
     fn drop(&mut self) {
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).closed = true;
+        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).is_closed = true;
         self.shared.1.notify_all();
     }
 }
@@ -76,7 +76,7 @@ fn run(shared: &(Mutex<Queue>, Condvar)) {
             if let Some(job) = guard.jobs.pop_front() {
                 break job;
             }
-            if guard.closed {
+            if guard.is_closed {
                 return;
             }
             guard = wake.wait(guard).unwrap_or_else(PoisonError::into_inner);

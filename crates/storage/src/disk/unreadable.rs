@@ -20,22 +20,22 @@ pub(crate) async fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Re
     }
     let size = usize::try_from(file.size().await?.saturating_sub(offset)).unwrap_or(usize::MAX);
     let len = len.min(size);
-    let mut found = BytesMut::with_capacity(len);
-    while found.len() < len {
-        let at = offset + found.len() as u64;
-        let rest_of_page = PAGE - usize::try_from(at % PAGE as u64).unwrap_or_default();
-        let step = rest_of_page.min(len - found.len());
-        match try_read(file, at, step).await? {
-            Some(bytes) if bytes.len() == step => found.extend_from_slice(&bytes),
+    let mut buffer = BytesMut::with_capacity(len);
+    while buffer.len() < len {
+        let read_offset = offset + buffer.len() as u64;
+        let rest_of_page = PAGE - usize::try_from(read_offset % PAGE as u64).unwrap_or_default();
+        let read_len = rest_of_page.min(len - buffer.len());
+        match try_read(file, read_offset, read_len).await? {
+            Some(bytes) if bytes.len() == read_len => buffer.extend_from_slice(&bytes),
             // The file was truncated concurrently.
             Some(bytes) => {
-                found.extend_from_slice(&bytes);
+                buffer.extend_from_slice(&bytes);
                 break;
             }
-            None => found.resize(found.len() + step, 0),
+            None => buffer.resize(buffer.len() + read_len, 0),
         }
     }
-    Ok(found.freeze())
+    Ok(buffer.freeze())
 }
 
 /// Like [`DiskFile::read_at`], but returns `None` if the device reports any of the bytes as unreadable (`EIO`).

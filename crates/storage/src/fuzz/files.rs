@@ -2,7 +2,7 @@
 //! of a group in the row store.
 
 use super::records::{header, metadata};
-use super::{block_on, seal};
+use super::{block_on, fix_checksum};
 use crate::disk::{Disk, SimDisk};
 use crate::error::io;
 use crate::file::{read_checked, replace_checked};
@@ -33,27 +33,27 @@ async fn write_file(disk: &dyn Disk, path: &str, bytes: Vec<u8>) {
 fn segment_of(source: &mut Source<'_>, segment: SegmentId) -> Vec<u8> {
     let number = segment.number;
     let mut parts = Parts::default();
-    let (mut index, mut write) = (0, 1);
+    let (mut index, mut write_number) = (0, 1);
     let start = SegmentStart { previous: (number > 1).then_some((number - 1, source.number())) };
     let start = Bytes::from(start.encode());
     let first = Header {
         kind: Kind::Header,
         group: GroupId::SYSTEM,
         id: LogId::default(),
-        block: false,
+        has_block: false,
         len: u32::try_from(start.len()).unwrap(),
         body_crc: crc32c::crc32c(&start),
-        write,
-        last_of_write: true,
+        write_number,
+        ends_write: true,
     };
     put(&mut parts, segment, 0, &first, &start);
     for _ in 0..source.below(6) {
         let arbitrary = source.one_in(8);
-        let body = if source.flip() { metadata(source).encode() } else { source.bytes(40) };
+        let body = if source.boolean() { metadata(source).encode() } else { source.bytes(40) };
         let mut header = header(source, &body);
         if !arbitrary {
-            write += u32::from(source.flip());
-            (header.write, header.last_of_write) = (write, true);
+            write_number += u32::from(source.boolean());
+            (header.write_number, header.ends_write) = (write_number, true);
             header.id = LogId { term: 1, index };
             index += u64::from(matches!(header.kind, Kind::Entry));
         }
@@ -73,14 +73,14 @@ fn fuzz_log() {
         spare_segments: 1,
         verify_every: Duration::from_secs(1),
     };
-    run!(|source, seen| block_on(async {
+    run!(|source, stats| block_on(async {
         let disk = SimDisk::new(1);
         let mount = disk.mount();
         mount.create_dir("log").await.unwrap();
         for number in 1..=1 + source.number() % 2 {
             let segment = SegmentId::new(number, source.number());
             let mut bytes = segment_of(source, segment);
-            if source.flip() {
+            if source.boolean() {
                 source.damage(&mut bytes);
             }
             bytes.resize(bytes.len().next_multiple_of(64), 0);
@@ -88,8 +88,8 @@ fn fuzz_log() {
         }
         let store = SimStore::new(1);
         let opened = Storage::open(disk.mount(), store.mount(), options.clone()).await;
-        seen.count_valid();
-        seen.count_damaged(opened.is_ok());
+        stats.count_valid();
+        stats.count_damaged(opened.is_ok());
         let Ok(storage) = opened else { return };
         for id in storage.groups() {
             let group = storage.group(id);
@@ -104,13 +104,13 @@ fn fuzz_log() {
 
 #[test]
 fn fuzz_segment_index() {
-    run!(|source, seen| block_on(async {
+    run!(|source, stats| block_on(async {
         let disk = SimDisk::new(1);
         let mount = disk.mount();
         mount.create_dir("log").await.unwrap();
         let record = |source: &mut Source<'_>| {
             let body = Bytes::from(source.bytes(20));
-            ScannedRecord { header: header(source, &body), offset: source.number(), body, damaged: false }
+            ScannedRecord { header: header(source, &body), offset: source.number(), body, is_damaged: false }
         };
         let records: Vec<ScannedRecord> = (0..source.below(5)).map(|_| record(source)).collect();
         let count = records.len();
@@ -118,14 +118,14 @@ fn fuzz_segment_index() {
         index::write(&*mount, segment, &Scan::of_sealed(records, source.number(), 9)).await.unwrap();
         let mut bytes = read_checked(&*mount, &index_path(3)).await.unwrap().unwrap();
         assert_eq!(index::decode(segment, &bytes).map(|scan| scan.records.len()), Ok(count));
-        seen.count_valid();
+        stats.count_valid();
         source.damage(&mut bytes);
         for sealed in [false, true] {
             if sealed {
-                seal(&mut bytes);
+                fix_checksum(&mut bytes);
             }
             let (read, peak) = peak_bytes(|| index::decode(segment, &bytes));
-            seen.count_damaged(read.is_ok());
+            stats.count_damaged(read.is_ok());
             assert!(peak <= (1 << 10) + 64 * bytes.len(), "{peak} bytes for {}", bytes.len());
         }
     }));
@@ -133,7 +133,7 @@ fn fuzz_segment_index() {
 
 #[test]
 fn fuzz_checked_file() {
-    run!(|source, seen| block_on(async {
+    run!(|source, stats| block_on(async {
         let disk = SimDisk::new(1);
         let mount = disk.mount();
         let content = source.bytes(60);
@@ -141,13 +141,13 @@ fn fuzz_checked_file() {
         let file = mount.open("identity", false).await.unwrap();
         let mut bytes = file.read_at(0, 1 << 10).await.unwrap().to_vec();
         assert_eq!(read_checked(&*mount, "identity").await.unwrap(), Some(content));
-        seen.count_valid();
+        stats.count_valid();
         source.damage(&mut bytes);
-        if source.flip() {
-            seal(&mut bytes);
+        if source.boolean() {
+            fix_checksum(&mut bytes);
         }
         write_file(&*mount, "identity", bytes).await;
-        seen.count_damaged(read_checked(&*mount, "identity").await.is_ok());
+        stats.count_damaged(read_checked(&*mount, "identity").await.is_ok());
     }));
 }
 
@@ -157,7 +157,7 @@ fn snapshot_of(source: &mut Source<'_>) -> StoredSnapshot {
         last: LogId { term: source.number(), index: source.number().min(u64::MAX - 1) },
         meta: source.bytes(20),
         rows: (0..source.below(5)).map(|_| row(source)).collect(),
-        live: (0..source.below(5)).map(|_| source.number()).collect(),
+        live_blocks: (0..source.below(5)).map(|_| source.number()).collect(),
     }
 }
 
@@ -172,7 +172,7 @@ fn damage_frame(source: &mut Source<'_>, bytes: &mut Vec<u8>) {
     }
     let at = source.below(frames.len());
     source.damage(&mut frames[at]);
-    seal(&mut frames[at]);
+    fix_checksum(&mut frames[at]);
     if source.one_in(4) {
         drop(frames.remove(at));
     }
@@ -182,25 +182,25 @@ fn damage_frame(source: &mut Source<'_>, bytes: &mut Vec<u8>) {
 
 #[test]
 fn fuzz_snapshot_file() {
-    run!(|source, seen| block_on(async {
+    run!(|source, stats| block_on(async {
         let disk = SimDisk::new(1);
         let mount = disk.mount();
         snapshot::prepare(&*mount).await.unwrap();
         let written = snapshot_of(source);
         snapshot::write(&*mount, GROUP, &written).await.unwrap();
         assert_eq!(snapshot::newest(&*mount, GROUP).await.unwrap().as_ref(), Some(&written));
-        seen.count_valid();
+        stats.count_valid();
         let (path, len, _) = disk.files().into_iter().find(|(path, ..)| path.ends_with(".snap")).unwrap();
         let file = mount.open(&path, false).await.unwrap();
         let mut bytes = file.read_at(0, usize::try_from(len).unwrap()).await.unwrap().to_vec();
-        if source.flip() {
+        if source.boolean() {
             source.damage(&mut bytes);
         } else {
             damage_frame(source, &mut bytes);
         }
         write_file(&*mount, &path, bytes).await;
         let read = snapshot::newest(&*mount, GROUP).await.unwrap();
-        seen.count_damaged(read.is_some());
+        stats.count_damaged(read.is_some());
         if let Some(read) = read {
             snapshot::write(&*mount, GROUP, &read).await.unwrap();
             assert_eq!(snapshot::newest(&*mount, GROUP).await.unwrap(), Some(read));
@@ -211,7 +211,7 @@ fn fuzz_snapshot_file() {
 /// Reads the rows of a group, some with several parts, after one value was damaged.
 #[test]
 fn fuzz_store_rows() {
-    run!(|source, seen| block_on(async {
+    run!(|source, stats| block_on(async {
         let store = SimStore::new(1).mount().open().await.unwrap();
         let mut group_rows = GroupRows::with_generation(3);
         let mut changes = Vec::new();
@@ -222,13 +222,13 @@ fn fuzz_store_rows() {
         }
         store.apply(changes.clone()).await.unwrap();
         assert!(group_rows.read_rows(&*store, GROUP).await.is_ok());
-        seen.count_valid();
+        stats.count_valid();
         let at = source.below(changes.len());
         let (key, value) = changes.swap_remove(at);
         let mut value = value.unwrap_or_default();
         source.damage(&mut value);
-        if source.flip() {
-            seal(&mut value);
+        if source.boolean() {
+            fix_checksum(&mut value);
         }
         let other = row_key(GROUP, 3, &[source.byte() % 5; 3], u16::from(source.byte() % 4));
         let moved = if source.one_in(4) { other } else { key };
@@ -236,6 +236,6 @@ fn fuzz_store_rows() {
             // The damage made the value too large for the store.
             return;
         }
-        seen.count_damaged(group_rows.read_rows(&*store, GROUP).await.is_ok());
+        stats.count_damaged(group_rows.read_rows(&*store, GROUP).await.is_ok());
     }));
 }

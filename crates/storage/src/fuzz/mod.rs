@@ -11,7 +11,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 }
 
 /// Recomputes the checksum at the end of an envelope.
-fn seal(bytes: &mut Vec<u8>) {
+fn fix_checksum(bytes: &mut Vec<u8>) {
     bytes.truncate(bytes.len().saturating_sub(4));
     let crc = crc32c::crc32c(bytes);
     bytes.extend_from_slice(&crc.to_le_bytes());

@@ -1,6 +1,6 @@
 //! Fuzz targets for small structures: record headers, store keys, and the contents of envelopes.
 
-use super::seal;
+use super::fix_checksum;
 use crate::departed_groups::{self, DepartedGroup, DepartedGroups};
 use crate::envelope::{Malformed, unseal};
 use crate::group_rows::GroupRows;
@@ -12,15 +12,17 @@ use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::{GroupId, LogId};
 
 fn log_id(source: &mut Source<'_>) -> Option<LogId> {
-    source.flip().then(|| LogId { term: source.number(), index: source.number().min(u64::MAX - 1) })
+    source.boolean().then(|| LogId { term: source.number(), index: source.number().min(u64::MAX - 1) })
 }
 
 pub(super) fn metadata(source: &mut Source<'_>) -> GroupMetadata {
     GroupMetadata {
         purged: log_id(source),
         last: log_id(source),
-        vote: source.flip().then(|| source.bytes(30)),
-        installed: source.flip().then(|| Location { segment: source.number(), offset: source.number() }),
+        vote: source.boolean().then(|| source.bytes(30)),
+        last_install: source
+            .boolean()
+            .then(|| Location { segment: source.number(), offset: source.number() }),
     }
 }
 
@@ -42,11 +44,11 @@ pub(super) fn header(source: &mut Source<'_>, body: &[u8]) -> Header {
         kind: *source.choose(&kinds).unwrap(),
         group: GroupId::new(source.number() % 3),
         id: LogId { term: source.number(), index: source.number() },
-        block: source.flip(),
+        has_block: source.boolean(),
         len: u32::try_from(body.len()).unwrap(),
         body_crc: crc32c::crc32c(body),
-        write: u32::try_from(source.number()).unwrap_or(u32::MAX),
-        last_of_write: source.flip(),
+        write_number: u32::try_from(source.number()).unwrap_or(u32::MAX),
+        ends_write: source.boolean(),
     }
 }
 
@@ -54,10 +56,10 @@ pub(super) fn header(source: &mut Source<'_>, body: &[u8]) -> Header {
 fn fuzz_group_metadata() {
     let codec =
         Codec::<GroupMetadata, Malformed> { encode: GroupMetadata::encode, decode: GroupMetadata::decode };
-    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(seal);
-    run!(|source, seen| {
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(fix_checksum);
+    run!(|source, stats| {
         let metadata = metadata(source);
-        target.check(source, seen, &metadata);
+        target.check(source, stats, &metadata);
     });
 }
 
@@ -65,22 +67,22 @@ fn fuzz_group_metadata() {
 fn fuzz_segment_start() {
     let codec =
         Codec::<SegmentStart, Malformed> { encode: SegmentStart::encode, decode: SegmentStart::decode };
-    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(seal);
-    run!(|source, seen| {
-        let previous = source.flip().then(|| (source.number(), source.number()));
-        target.check(source, seen, &SegmentStart { previous });
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(fix_checksum);
+    run!(|source, stats| {
+        let previous = source.boolean().then(|| (source.number(), source.number()));
+        target.check(source, stats, &SegmentStart { previous });
     });
 }
 
 #[test]
 fn fuzz_group_rows() {
     let codec = Codec::<GroupRows, Malformed> { encode: GroupRows::encode, decode: GroupRows::decode };
-    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(seal);
-    run!(|source, seen| {
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 4).with_checksum(fix_checksum);
+    run!(|source, stats| {
         let mut group_rows = GroupRows::with_generation(source.number());
         (group_rows.applied, group_rows.installed) = (log_id(source), log_id(source));
-        group_rows.meta = source.flip().then(|| source.bytes(60));
-        target.check(source, seen, &group_rows);
+        group_rows.meta = source.boolean().then(|| source.bytes(60));
+        target.check(source, stats, &group_rows);
     });
 }
 
@@ -90,15 +92,15 @@ fn fuzz_departed_groups() {
         encode: departed_groups::encode,
         decode: departed_groups::decode,
     };
-    let target = Target::new(&codec).with_memory_limit(1 << 10, 16).with_checksum(seal);
-    run!(|source, seen| {
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 16).with_checksum(fix_checksum);
+    run!(|source, stats| {
         let one = |source: &mut Source<'_>| {
             let departed =
-                DepartedGroup { vote: source.flip().then(|| source.bytes(30)), last: log_id(source) };
+                DepartedGroup { vote: source.boolean().then(|| source.bytes(30)), last: log_id(source) };
             (GroupId::new(source.number()), departed)
         };
         let all: DepartedGroups = (0..source.below(4)).map(|_| one(source)).collect();
-        target.check(source, seen, &all);
+        target.check(source, stats, &all);
     });
 }
 
@@ -106,21 +108,21 @@ fn fuzz_departed_groups() {
 fn fuzz_store_page() {
     let codec = Codec::<Page, Malformed> { encode: |page| pages::encode(page), decode: pages::decode };
     // Keys are prefix-compressed, so a decoded page can be much larger than its encoding.
-    let target = Target::new(&codec).with_memory_limit(4 << 10, 64).with_checksum(seal);
-    run!(|source, seen| {
+    let target = Target::new(&codec).with_memory_limit(4 << 10, 64).with_checksum(fix_checksum);
+    run!(|source, stats| {
         let page: Page = (0..source.below(6)).map(|_| (source.bytes(20), source.bytes(30))).collect();
-        target.check(source, seen, &page);
+        target.check(source, stats, &page);
     });
 }
 
 #[test]
 fn fuzz_envelope() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let mut bytes = source.bytes(60);
         bytes.insert(0, 7);
         bytes.extend([0; 4]);
-        seal(&mut bytes);
-        seen.count_valid();
+        fix_checksum(&mut bytes);
+        stats.count_valid();
         let mut fields = unseal(&bytes, 7).unwrap();
         // Read arbitrary field types in an arbitrary order.
         let read = loop {
@@ -135,7 +137,7 @@ fn fuzz_envelope() {
                 break read;
             }
         };
-        seen.count_damaged(read.is_ok());
+        stats.count_damaged(read.is_ok());
         source.damage(&mut bytes);
         let _ = unseal(&bytes, 7).map(|_| ());
     });
@@ -143,32 +145,32 @@ fn fuzz_envelope() {
 
 #[test]
 fn fuzz_record_header() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let (segment, offset) = (SegmentId::new(source.number(), source.number()), source.number());
         let body = source.bytes(20);
         let header = header(source, &body);
         let mut bytes = header.encode(segment, offset).to_vec();
         assert_eq!(Header::decode(segment, offset, &bytes), Some(header));
         assert!(header.matches_body(&body));
-        seen.count_valid();
+        stats.count_valid();
         source.damage(&mut bytes);
         let read = Header::decode(segment, offset, &bytes);
         assert!(read.is_none_or(|read| read.encode(segment, offset) == bytes[..HEADER_LEN]));
-        seen.count_damaged(read.is_some());
+        stats.count_damaged(read.is_some());
     });
 }
 
 #[test]
 fn fuzz_store_key() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let (group, generation) = (GroupId::new(source.number()), source.number());
         let (row, part) = (source.bytes(20), u16::from(source.byte()));
         let mut key = row_key(group, generation, &row, part);
         assert_eq!(parse_row_key(group, generation, &key), Some((row, part)));
-        seen.count_valid();
+        stats.count_valid();
         source.damage(&mut key);
         let read = parse_row_key(group, generation, &key);
-        seen.count_damaged(read.is_some());
+        stats.count_damaged(read.is_some());
         if let Some((row, part)) = read {
             assert_eq!(row_key(group, generation, &row, part), key, "a key has only one encoding");
         }

@@ -1,4 +1,6 @@
 //! Writing and reading a group's checkpoint: the rows of its state machine as of one entry.
+//!
+//! A checkpoint also records which blocks are *live* (still needed). A *block* is the message payloads of one entry.
 
 use super::GroupStorage;
 use crate::error::StorageError;
@@ -63,22 +65,24 @@ impl GroupStorage {
             self.shared.log.barrier().await?;
         }
         drop(group_rows.take_preloaded());
-        let before = group_rows.applied.map(|before| before.index);
+        let previous_index = group_rows.applied.map(|before| before.index);
         let dropped_set: BTreeSet<u64> = dropped.iter().copied().collect();
         let mut changes: Vec<Change> = Vec::new();
         for (key, value) in rows {
             changes.extend(group_rows.row_changes(self.id, &key, value.as_deref()));
         }
-        let stored = dropped_set.iter().filter(|index| before.is_some_and(|before| **index <= before));
-        changes.extend(stored.map(|index| group_rows::delete_live_block(self.id, *index)));
-        let new = |group: &GroupLog| -> Vec<Change> {
-            let blocks = group.blocks_between(before, applied.index);
+        // The store lists only the blocks up to the previous checkpoint.
+        let stored_drops =
+            dropped_set.iter().filter(|index| previous_index.is_some_and(|before| **index <= before));
+        changes.extend(stored_drops.map(|index| group_rows::delete_live_block(self.id, *index)));
+        let new_block_changes = |group: &GroupLog| -> Vec<Change> {
+            let blocks = group.blocks_between(previous_index, applied.index);
             blocks
                 .filter(|(index, _)| !dropped_set.contains(index))
                 .map(|(index, slot)| group_rows::put_live_block(self.id, index, slot))
                 .collect()
         };
-        changes.extend(self.inspect(new).unwrap_or_default());
+        changes.extend(self.inspect(new_block_changes).unwrap_or_default());
         group_rows.applied = Some(applied);
         group_rows.meta = Some(meta);
         changes.push(group_rows.metadata_change(self.id));
@@ -94,10 +98,10 @@ impl GroupStorage {
     }
 
     /// Releases blocks. The checkpoint that makes them unnecessary must already be durable.
-    fn release_blocks(&self, forget: impl FnOnce(&mut GroupLog) -> Released) {
+    fn release_blocks(&self, release: impl FnOnce(&mut GroupLog) -> Released) {
         let mut state = self.shared.log.lock();
         let Some(group) = state.groups.get_mut(&self.id) else { return };
-        let released = forget(group);
+        let released = release(group);
         if !released.is_empty() {
             state.release(released);
             drop(state);

@@ -1,4 +1,6 @@
 //! A group's Raft log and vote.
+//!
+//! A purged entry stays readable while its block (its message payloads) is *live*: still needed by the state machine.
 
 use super::GroupStorage;
 use crate::error::StorageError;
@@ -43,8 +45,8 @@ impl GroupStorage {
     /// disk.
     #[must_use]
     pub fn vote(&self) -> Option<Vec<u8>> {
-        let own = self.inspect(|group| group.metadata.vote.clone()).flatten();
-        own.or_else(|| self.shared.departed_groups().get(&self.id)?.vote.clone())
+        let current_vote = self.inspect(|group| group.metadata.vote.clone()).flatten();
+        current_vote.or_else(|| self.shared.departed_groups().get(&self.id)?.vote.clone())
     }
 
     /// Returns the last log ID of an earlier replica of this group on this disk, as long as the current log has not
@@ -70,7 +72,7 @@ impl GroupStorage {
     /// Returns the index of the first unpurged entry, or the next index if the log is empty.
     #[must_use]
     pub fn first(&self) -> u64 {
-        self.inspect(GroupLog::first).unwrap_or(0)
+        self.inspect(GroupLog::first_index).unwrap_or(0)
     }
 
     /// Returns the last ID of each term among the unpurged entries in `from..=to`. Does not read from disk.
@@ -92,9 +94,9 @@ impl GroupStorage {
     /// All errors are fatal.
     pub async fn truncate_after(&self, last: Option<u64>) -> Result<(), StorageError> {
         self.change_log(Kind::Truncate, |group| {
-            let before = group.metadata.last;
+            let previous_last = group.metadata.last;
             let released = group.truncate_after(last);
-            (group.metadata.last != before).then_some(released)
+            (group.metadata.last != previous_last).then_some(released)
         })
         .await
     }
@@ -106,8 +108,8 @@ impl GroupStorage {
     /// All errors are fatal.
     pub async fn purge(&self, upto: LogId) -> Result<(), StorageError> {
         self.change_log(Kind::Purge, |group| {
-            let newer = group.metadata.purged.is_none_or(|purged| purged.index < upto.index);
-            newer.then(|| group.purge(upto))
+            let is_newer = group.metadata.purged.is_none_or(|purged| purged.index < upto.index);
+            is_newer.then(|| group.purge(upto))
         })
         .await
     }

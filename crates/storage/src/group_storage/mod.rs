@@ -58,8 +58,9 @@ impl GroupStorage {
             .log
             .change(|state| {
                 let group = state.groups.entry(id).or_default();
-                let changed = change(group);
-                Ok(changed.map(|released| QueuedRecord::with_metadata(kind, id, &group.metadata, released)))
+                let released_records = change(group);
+                Ok(released_records
+                    .map(|released| QueuedRecord::with_metadata(kind, id, &group.metadata, released)))
             })
             .await
     }
@@ -76,16 +77,16 @@ impl GroupStorage {
             shared.stop_if_fatal(work.await).await
         });
         // Unless the task panicked, joining fails only when the runtime shuts down.
-        let not_joined =
+        let join_error =
             |error: JoinError| if error.is_panic() { StorageError::Panicked } else { StorageError::Closed };
-        work.await.map_err(not_joined)?
+        work.await.map_err(join_error)?
     }
 
     /// Locks the group's rows for a change. Fails if the group was removed: a snapshot may still be in progress at that
     /// point, and its files would never be deleted.
     async fn lock_rows(&self) -> Result<MutexGuard<'_, GroupRows>, StorageError> {
         let group_rows = self.group_rows.lock().await;
-        if group_rows.removed { Err(StorageError::Closed) } else { Ok(group_rows) }
+        if group_rows.is_removed { Err(StorageError::Closed) } else { Ok(group_rows) }
     }
 
     fn check_sizes<'a>(

@@ -1,4 +1,7 @@
 //! Writing a group's snapshots, and receiving and installing those of other replicas.
+//!
+//! A snapshot holds the rows and lists the *live blocks*: the entries whose message payloads the state machine still
+//! needs. The blocks themselves are in the log, so a replica receives the ones that it lacks before the install.
 
 use super::{GroupStorage, Recovered};
 use crate::error::StorageError;
@@ -24,9 +27,9 @@ impl GroupStorage {
     ) -> Result<(), StorageError> {
         let live =
             self.inspect(|group| group.blocks_between(None, last.index).map(|(index, _)| index).collect());
-        let written = StoredSnapshot { last, meta, rows, live: live.unwrap_or_default() };
+        let stored_snapshot = StoredSnapshot { last, meta, rows, live_blocks: live.unwrap_or_default() };
         let this = self.clone();
-        self.run_to_completion(async move { this.try_write_snapshot(written).await }).await
+        self.run_to_completion(async move { this.try_write_snapshot(stored_snapshot).await }).await
     }
 
     async fn try_write_snapshot(&self, snapshot: StoredSnapshot) -> Result<(), StorageError> {
@@ -63,13 +66,13 @@ impl GroupStorage {
     /// were received with a snapshot but are not installed yet.
     #[must_use]
     pub fn held_blocks(&self, upto: u64) -> Vec<(u64, u32)> {
-        let held = |group: &GroupLog| {
-            let mut held: BTreeMap<u64, u32> =
+        let list_blocks = |group: &GroupLog| {
+            let mut checksums: BTreeMap<u64, u32> =
                 group.blocks_between(None, upto).map(|(index, slot)| (index, slot.crc)).collect();
-            held.extend(group.received().map(|(index, slot)| (index, slot.crc)));
-            held.into_iter().collect()
+            checksums.extend(group.received().map(|(index, slot)| (index, slot.crc)));
+            checksums.into_iter().collect()
         };
-        self.inspect(held).unwrap_or_default()
+        self.inspect(list_blocks).unwrap_or_default()
     }
 
     /// Queues a block that was received with a snapshot. It is durable after the next [`GroupStorage::sync`] or
@@ -119,21 +122,22 @@ impl GroupStorage {
         live.sort_unstable();
         // While this lock is held, no checkpoint can release a received block.
         let mut group_rows = self.lock_rows().await?;
-        let missing = self.inspect(|group| group.first_missing(&live)).unwrap_or(live.first().copied());
-        if let Some(index) = missing {
+        let missing_index =
+            self.inspect(|group| group.first_missing_block(&live)).unwrap_or(live.first().copied());
+        if let Some(index) = missing_index {
             return Err(StorageError::MissingBlock { group: self.id, last, index });
         }
         let (disk, store) = (&*self.shared.disk, &*self.shared.store);
         // First make the received blocks and the snapshot file durable, so that the rows can be rebuilt from them.
         self.shared.log.barrier().await?;
-        let file = StoredSnapshot { last, meta: meta.clone(), rows, live: live.clone() };
+        let file = StoredSnapshot { last, meta: meta.clone(), rows, live_blocks: live.clone() };
         snapshot::write(disk, self.id, &file).await?;
         let generation = group_rows.generation + 1;
-        let mut next = GroupRows::with_generation(generation);
-        group_rows::write_rows(store, self.id, &mut next, &file.rows).await?;
-        next.applied = Some(last);
-        next.installed = Some(last);
-        next.meta = Some(meta);
+        let mut new_rows = GroupRows::with_generation(generation);
+        group_rows::write_rows(store, self.id, &mut new_rows, &file.rows).await?;
+        new_rows.applied = Some(last);
+        new_rows.installed = Some(last);
+        new_rows.meta = Some(meta);
         // This atomic write is the commit point of the install.
         let mut commit: Vec<Change> = group_rows::live_blocks(store, self.id)
             .await
@@ -143,9 +147,9 @@ impl GroupStorage {
             .map(|index| group_rows::delete_live_block(self.id, index))
             .collect();
         commit.extend(live.iter().map(|index| group_rows::put_live_block(self.id, *index, &Slot::unknown())));
-        commit.push(next.metadata_change(self.id));
+        commit.push(new_rows.metadata_change(self.id));
         store.apply(commit).await?;
-        *group_rows = next;
+        *group_rows = new_rows;
         self.change_log(Kind::Install, |group| Some(group.install(last, &live))).await?;
         self.shared.log.wake_maintenance();
         group_rows::clear_other_generations(store, self.id, &group_rows).await?;

@@ -2,6 +2,8 @@
 //!
 //! The log knows the ID, length and checksum of every entry, so any replica that has the same entry can supply the
 //! bytes. They are appended to the log again. Reads of a damaged entry wait until then.
+//!
+//! The log keeps this data in a [`Slot`] for each entry.
 
 use super::flipped_bit;
 use super::group::Slot;
@@ -57,7 +59,7 @@ impl State {
             return false;
         }
         if let Some(segment) = self.segments.get_mut(&location.segment) {
-            segment.damaged = true;
+            segment.is_damaged = true;
         }
         self.damaged.insert((group, index), location) != Some(location)
     }
@@ -69,14 +71,15 @@ impl State {
 
     /// Queues a new copy of the entry that is stored at `from`. Returns false if the entry is no longer stored there.
     pub(super) fn rewrite(&mut self, group: GroupId, id: LogId, from: Location, bytes: Bytes) -> bool {
-        let Some(&mut Slot { block, append_id, .. }) = self.slot_at(group, id.index, from) else {
+        let Some(&mut Slot { has_block, append_id, .. }) = self.slot_at(group, id.index, from) else {
             return false;
         };
-        let in_log = self.groups.get(&group).and_then(|group| group.slot(id.index));
-        let is_in_log = in_log.is_some_and(|slot| slot.location == Some(from));
-        let (kind, block) = if is_in_log { (Kind::Relocated, block) } else { (Kind::Received, true) };
+        let log_slot = self.groups.get(&group).and_then(|group| group.slot(id.index));
+        let is_in_log = log_slot.is_some_and(|slot| slot.location == Some(from));
+        // Otherwise the slot holds a block that was received with a snapshot and is not installed yet.
+        let (kind, has_block) = if is_in_log { (Kind::Relocated, has_block) } else { (Kind::Received, true) };
         let record = QueuedRecord::new(kind, group, id, bytes);
-        self.enqueue(Op::Record(QueuedRecord { block, from: Some(from), append_id, ..record }));
+        self.enqueue(Op::Record(QueuedRecord { has_block, old_location: Some(from), append_id, ..record }));
         true
     }
 }
@@ -97,7 +100,7 @@ impl Log {
             self.wake_writer.notify_one();
         }
         drop(state);
-        self.damage.send_modify(|count| *count += 1);
+        self.damage_changes.send_modify(|count| *count += 1);
     }
 
     /// Returns the entries that are damaged on this disk. A read of such an entry waits until [`Log::repair`] has
@@ -105,21 +108,21 @@ impl Log {
     #[must_use]
     pub fn damaged(&self) -> Vec<DamagedEntry> {
         let mut state = self.lock();
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         for ((group, index), location) in std::mem::take(&mut state.damaged) {
             // An entry that has since been rewritten, truncated or purged is not marked again.
             let Some(slot) = state.slot_at(group, index, location) else { continue };
             let id = LogId { term: slot.term, index };
-            found.push(DamagedEntry { group, id, crc: slot.crc, len: slot.len });
+            entries.push(DamagedEntry { group, id, crc: slot.crc, len: slot.len });
             state.damaged.insert((group, index), location);
         }
-        found
+        entries
     }
 
     /// Returns a channel that changes whenever damage is found or repaired.
     #[must_use]
     pub fn watch_damage(&self) -> watch::Receiver<u64> {
-        self.damage.subscribe()
+        self.damage_changes.subscribe()
     }
 
     /// Rewrites a damaged entry with bytes from another replica. Durable on return. Returns false if the bytes do not
@@ -131,13 +134,13 @@ impl Log {
         if bytes.len() != entry.len as usize || crc32c::crc32c(&bytes) != entry.crc {
             return Ok(false);
         }
-        let queued = self.replace(entry, bytes).await?;
-        if queued {
+        let is_queued = self.replace(entry, bytes).await?;
+        if is_queued {
             simulation::reached("damaged entry repaired");
-            self.counters.repaired.fetch_add(1, Ordering::Relaxed);
-            self.damage.send_modify(|count| *count += 1);
+            self.counters.repaired_entries.fetch_add(1, Ordering::Relaxed);
+            self.damage_changes.send_modify(|count| *count += 1);
         }
-        Ok(queued)
+        Ok(is_queued)
     }
 
     /// Returns the original bytes of a damaged entry if only one bit has flipped, and `None` otherwise.
@@ -145,7 +148,7 @@ impl Log {
     /// Larger damage is mistaken for a flipped bit with a probability of 2^-32 per bit of the entry. So use this only
     /// for entries that no other replica can repair.
     pub async fn correct_flipped_bit(&self, entry: &DamagedEntry) -> Option<Bytes> {
-        let (file, offset) = self.body_of(entry)?;
+        let (file, offset) = self.body_location(entry)?;
         // An entry with an unreadable page has more damage than one bit.
         let damaged_bytes = file.read_at(offset, entry.len as usize).await.ok()?;
         flipped_bit::correct(&damaged_bytes, entry.crc).map(Bytes::from)
@@ -154,12 +157,12 @@ impl Log {
     /// Returns the bytes of a damaged entry as they are on disk, with zeros for unreadable pages. Returns `None` if the
     /// segment file is missing.
     pub async fn read_damaged(&self, entry: &DamagedEntry) -> Option<Bytes> {
-        let (file, offset) = self.body_of(entry)?;
+        let (file, offset) = self.body_location(entry)?;
         unreadable::read(&*file, offset, entry.len as usize).await.ok()
     }
 
     /// Returns the file and the offset of a damaged entry's body.
-    fn body_of(&self, entry: &DamagedEntry) -> Option<(Arc<dyn DiskFile>, u64)> {
+    fn body_location(&self, entry: &DamagedEntry) -> Option<(Arc<dyn DiskFile>, u64)> {
         let state = self.lock();
         let location = state.damaged.get(&(entry.group, entry.id.index))?;
         Some((Arc::clone(&state.segments.get(&location.segment)?.file), location.offset + HEADER_LEN as u64))
@@ -172,19 +175,19 @@ impl Log {
     /// # Errors
     /// All errors are fatal.
     pub async fn replace(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<bool, StorageError> {
-        let queued = {
+        let is_queued = {
             let mut state = self.lock_if_usable()?;
             let location = state.damaged.get(&(entry.group, entry.id.index)).copied();
             location.is_some_and(|location| state.rewrite(entry.group, entry.id, location, bytes))
         };
         self.barrier().await?;
-        Ok(queued)
+        Ok(is_queued)
     }
 
     /// Looks up an entry for another replica. Does not wait for a repair.
     pub(crate) async fn find(&self, entry: &DamagedEntry) -> Result<FoundEntry, StorageError> {
         let index = entry.id.index;
-        let wanted = {
+        let pending_read = {
             let state = self.lock_if_usable()?;
             let Some(group) = state.groups.get(&entry.group) else { return Ok(FoundEntry::Absent) };
             let is_same = |slot: &&Slot| slot.term == entry.id.term && slot.crc == entry.crc;
@@ -196,7 +199,7 @@ impl Log {
                 None => return Ok(FoundEntry::Absent),
             }
         };
-        let bytes = self.try_read(entry.group, &wanted).await?;
+        let bytes = self.try_read(entry.group, &pending_read).await?;
         Ok(bytes.map_or(FoundEntry::Damaged, FoundEntry::Intact))
     }
 
@@ -206,49 +209,53 @@ impl Log {
         group: GroupId,
         index: u64,
     ) -> Result<Option<Record>, StorageError> {
-        let wanted = {
+        let pending_read = {
             let state = self.lock_if_usable()?;
             let slot = state.groups.get(&group).and_then(|group| group.entry(index));
             slot.map(|slot| PendingRead::new(index, slot))
         };
-        let Some(wanted) = wanted else { return Ok(None) };
-        let bytes = self.try_read(group, &wanted).await?;
-        Ok(bytes.map(|bytes| Record { id: wanted.id, block: wanted.block, bytes }))
+        let Some(pending_read) = pending_read else { return Ok(None) };
+        let bytes = self.try_read(group, &pending_read).await?;
+        Ok(bytes.map(|bytes| Record { id: pending_read.id, has_block: pending_read.has_block, bytes }))
     }
 
     /// Reads an entry once. Returns `None` if it is damaged or has just been relocated.
-    async fn try_read(&self, group: GroupId, wanted: &PendingRead) -> Result<Option<Bytes>, StorageError> {
-        let Some(location) = wanted.location.filter(|_| wanted.bytes.is_none()) else {
-            return Ok(wanted.bytes.clone());
+    async fn try_read(
+        &self,
+        group: GroupId,
+        pending_read: &PendingRead,
+    ) -> Result<Option<Bytes>, StorageError> {
+        let Some(location) = pending_read.location.filter(|_| pending_read.bytes.is_none()) else {
+            return Ok(pending_read.bytes.clone());
         };
-        let read = self.read_adjacent(location.segment, &[(location.offset, wanted.len)]).await?;
+        let read = self.read_adjacent(location.segment, &[(location.offset, pending_read.len)]).await?;
         let bytes = read.and_then(|mut bodies| bodies.pop().flatten());
         if bytes.is_none() {
-            self.report_damage(group, wanted.id.index, location);
+            self.report_damage(group, pending_read.id.index, location);
         }
         Ok(bytes)
     }
 
-    /// Reports the entry `wanted[at]` as damaged at `location`, and waits until it has been rewritten or is no longer
-    /// needed.
+    /// Reports the entry `reads[cursor]` as damaged at `location`, and waits until it has been rewritten or is no
+    /// longer needed.
     pub(super) async fn await_repair(
         &self,
         group: GroupId,
-        wanted: &mut [PendingRead],
-        at: usize,
+        reads: &mut [PendingRead],
+        cursor: usize,
         location: Location,
     ) -> Result<(), StorageError> {
-        let mut changes = self.damage.subscribe();
-        if let Some(wanted) = wanted.get(at) {
-            self.report_damage(group, wanted.id.index, location);
+        let mut changes = self.damage_changes.subscribe();
+        if let Some(read) = reads.get(cursor) {
+            self.report_damage(group, read.id.index, location);
         }
         if simulation::bug_enabled("a damaged entry is skipped") {
-            wanted.iter_mut().skip(at).for_each(|wanted| wanted.location = None);
+            reads.iter_mut().skip(cursor).for_each(|read| read.location = None);
             return Ok(());
         }
         loop {
-            self.refresh_locations(group, wanted, at, location)?;
-            if wanted.get(at).is_none_or(|wanted| wanted.location != Some(location)) {
+            self.refresh_locations(group, reads, cursor, location)?;
+            if reads.get(cursor).is_none_or(|read| read.location != Some(location)) {
                 return Ok(());
             }
             // The entry is looked up again after both a notification and a timeout.

@@ -53,12 +53,12 @@ pub(crate) fn correct(damaged: &[u8], crc: u32) -> Option<Vec<u8>> {
 /// Restores the header at `offset` after one of its bits flipped. Returns `None` if more than one bit is wrong.
 pub(crate) fn correct_header(segment: SegmentId, offset: u64, damaged: &[u8]) -> Option<Header> {
     let mut header: [u8; HEADER_LEN] = *damaged.first_chunk()?;
-    (0..HEADER_LEN * 8).find_map(|at| {
-        let (byte, bit) = (at / 8, 1 << (at % 8));
+    (0..HEADER_LEN * 8).find_map(|bit_index| {
+        let (byte, bit) = (bit_index / 8, 1 << (bit_index % 8));
         header[byte] ^= bit;
-        let found = Header::decode(segment, offset, &header);
+        let candidate = Header::decode(segment, offset, &header);
         header[byte] ^= bit;
-        found
+        candidate
     })
 }
 

@@ -1,8 +1,8 @@
 //! The in-memory index of one group's log: the location of each entry, and the cached bytes of the newest entries.
 //!
 //! The *purge point* is the last entry that Raft has purged. An entry at or below it is retained only while its block
-//! (its message payloads) is live. Methods that remove entries return them as [`Released`]; their space is freed once
-//! the removal is durable.
+//! (its message payloads) is *live*: still needed by the state machine. Methods that remove entries return them as
+//! [`Released`]; their space is freed once the removal is durable.
 
 use super::record::{GroupMetadata, Location};
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub(crate) struct Slot {
     pub(crate) len: u32,
     pub(crate) crc: u32,
     /// Whether the entry contains a block that has not been dropped.
-    pub(crate) block: bool,
+    pub(crate) has_block: bool,
     pub(crate) location: Option<Location>,
     pub(crate) bytes: Option<Bytes>,
     /// Identifies this append of the entry while it is queued. The same index can be appended again after a truncation.
@@ -26,7 +26,7 @@ pub(crate) struct Slot {
 impl Slot {
     /// Returns a placeholder for an entry of which only the index is known.
     pub(crate) fn unknown() -> Self {
-        Self { term: 0, len: 0, crc: 0, block: true, location: None, bytes: None, append_id: 0 }
+        Self { term: 0, len: 0, crc: 0, has_block: true, location: None, bytes: None, append_id: 0 }
     }
 
     fn to_released(&self) -> ReleasedRecord {
@@ -58,12 +58,12 @@ pub(crate) struct GroupLog {
 
 impl GroupLog {
     /// Returns the index of the first unpurged entry.
-    pub(crate) fn first(&self) -> u64 {
+    pub(crate) fn first_index(&self) -> u64 {
         self.metadata.last.map_or(0, |last| last.index + 1) - self.entries.len() as u64
     }
 
     /// Returns the index that the next entry must have, or `None` if the log is new and accepts any index.
-    pub(crate) fn next(&self) -> Option<u64> {
+    pub(crate) fn next_index(&self) -> Option<u64> {
         self.metadata.last.map(|last| last.index + 1)
     }
 
@@ -73,7 +73,9 @@ impl GroupLog {
     }
 
     fn position_of(&self, index: u64) -> Option<usize> {
-        usize::try_from(index.checked_sub(self.first())?).ok().filter(|at| *at < self.entries.len())
+        usize::try_from(index.checked_sub(self.first_index())?)
+            .ok()
+            .filter(|position| *position < self.entries.len())
     }
 
     /// Returns an unpurged entry.
@@ -88,11 +90,11 @@ impl GroupLog {
 
     /// Returns the slot at `index` that satisfies `predicate`. Searches the log first and then the received blocks.
     pub(crate) fn find(&mut self, index: u64, predicate: impl Fn(&Slot) -> bool) -> Option<&mut Slot> {
-        let in_log = match self.position_of(index) {
-            Some(at) => self.entries.get_mut(at),
+        let log_slot = match self.position_of(index) {
+            Some(position) => self.entries.get_mut(position),
             None => self.blocks.get_mut(&index),
         };
-        in_log
+        log_slot
             .filter(|slot| predicate(slot))
             .or_else(|| self.received.get_mut(&index).filter(|slot| predicate(slot)))
     }
@@ -107,27 +109,27 @@ impl GroupLog {
 
     /// Removes the entries after `last`, or all unpurged entries if `last` is `None`.
     pub(crate) fn truncate_after(&mut self, last: Option<u64>) -> Released {
-        let keep = last.map_or(0, |last| last + 1).saturating_sub(self.first());
-        let keep = usize::try_from(keep).unwrap_or(usize::MAX);
-        if keep >= self.entries.len() {
+        let keep_count = last.map_or(0, |last| last + 1).saturating_sub(self.first_index());
+        let keep_count = usize::try_from(keep_count).unwrap_or(usize::MAX);
+        if keep_count >= self.entries.len() {
             return Released::new();
         }
-        let first = self.first();
-        self.metadata.last = match keep {
+        let first = self.first_index();
+        self.metadata.last = match keep_count {
             0 => self.metadata.purged,
-            _ => self.id_at(first + keep as u64 - 1),
+            _ => self.id_at(first + keep_count as u64 - 1),
         };
-        let removed = self.entries.split_off(keep);
+        let removed = self.entries.split_off(keep_count);
         removed.iter().map(Slot::to_released).collect()
     }
 
     /// Purges the entries up to and including `upto`. Entries with a live block are retained.
     pub(crate) fn purge(&mut self, upto: LogId) -> Released {
         let mut released = Released::new();
-        let mut index = self.first();
+        let mut index = self.first_index();
         while index <= upto.index {
             let Some(slot) = self.entries.pop_front() else { break };
-            if slot.block {
+            if slot.has_block {
                 self.blocks.insert(index, slot);
             } else {
                 released.push(slot.to_released());
@@ -143,12 +145,12 @@ impl GroupLog {
 
     /// Adds a block that was received with a snapshot.
     pub(crate) fn receive(&mut self, index: u64, slot: Slot) -> Released {
-        let old = self.received.insert(index, slot);
-        old.iter().map(Slot::to_released).collect()
+        let old_slot = self.received.insert(index, slot);
+        old_slot.iter().map(Slot::to_released).collect()
     }
 
     /// Returns the first index in `live` that is neither in the log nor among the received blocks.
-    pub(crate) fn first_missing(&self, live: &[u64]) -> Option<u64> {
+    pub(crate) fn first_missing_block(&self, live: &[u64]) -> Option<u64> {
         live.iter().copied().find(|index| self.slot(*index).is_none() && !self.received.contains_key(index))
     }
 
@@ -163,14 +165,14 @@ impl GroupLog {
         }
         released.extend(self.purge(last));
         // Received blocks after `last` belong to a later snapshot.
-        let later = self.received.split_off(&last.index.saturating_add(1));
-        for (index, slot) in std::mem::replace(&mut self.received, later) {
-            let old = if live.binary_search(&index).is_ok() {
-                self.blocks.insert(index, Slot { block: true, ..slot })
+        let later_blocks = self.received.split_off(&last.index.saturating_add(1));
+        for (index, slot) in std::mem::replace(&mut self.received, later_blocks) {
+            let old_slot = if live.binary_search(&index).is_ok() {
+                self.blocks.insert(index, Slot { has_block: true, ..slot })
             } else {
                 Some(slot)
             };
-            released.extend(old.iter().map(Slot::to_released));
+            released.extend(old_slot.iter().map(Slot::to_released));
         }
         released.extend(self.retain_blocks(live));
         released
@@ -204,9 +206,9 @@ impl GroupLog {
     pub(crate) fn drop_blocks(&mut self, dropped: &[u64]) -> Released {
         let mut released = Released::new();
         for index in dropped {
-            if let Some(at) = self.position_of(*index) {
-                if let Some(slot) = self.entries.get_mut(at) {
-                    slot.block = false;
+            if let Some(position) = self.position_of(*index) {
+                if let Some(slot) = self.entries.get_mut(position) {
+                    slot.has_block = false;
                 }
             } else if let Some(slot) = self.blocks.remove(index) {
                 released.push(slot.to_released());
@@ -219,8 +221,8 @@ impl GroupLog {
     /// such block that a later snapshot can refer to. Blocks that are still queued for writing are retained.
     pub(crate) fn release_received(&mut self, index: u64) -> Released {
         let mut released = Released::new();
-        self.received.retain(|at, slot| {
-            let retain = *at > index || slot.location.is_none();
+        self.received.retain(|block_index, slot| {
+            let retain = *block_index > index || slot.location.is_none();
             if !retain {
                 released.push(slot.to_released());
             }
@@ -229,27 +231,30 @@ impl GroupLog {
         released
     }
 
-    /// Live blocks after `from` (all when `None`) and up to `to`, in order.
+    /// Returns the live blocks after `from` (from the start if `None`) and up to `to`, in order.
     pub(crate) fn blocks_between(&self, from: Option<u64>, to: u64) -> impl Iterator<Item = (u64, &Slot)> {
         let begin = from.map_or(0, |from| from + 1);
-        let first = self.first();
-        let old = (begin <= to).then(|| self.blocks.range(begin..=to)).into_iter().flatten();
-        let recent = (begin.max(first)..self.next().unwrap_or(0).min(to.saturating_add(1)))
+        let first = self.first_index();
+        let purged_blocks = (begin <= to).then(|| self.blocks.range(begin..=to)).into_iter().flatten();
+        let unpurged_entries = (begin.max(first)..self.next_index().unwrap_or(0).min(to.saturating_add(1)))
             .filter_map(|index| Some((index, self.entry(index)?)));
-        old.map(|(index, slot)| (*index, slot)).chain(recent).filter(|(_, slot)| slot.block)
+        purged_blocks
+            .map(|(index, slot)| (*index, slot))
+            .chain(unpurged_entries)
+            .filter(|(_, slot)| slot.has_block)
     }
 
     /// Returns the last ID of each term among the unpurged entries in `from..=to`.
     pub(crate) fn last_of_terms(&self, from: u64, to: u64) -> Vec<LogId> {
-        let mut found: Vec<LogId> = Vec::new();
+        let mut last_ids: Vec<LogId> = Vec::new();
         for (index, slot) in (from..=to).map_while(|index| Some((index, self.entry(index)?))) {
             let id = LogId { term: slot.term, index };
-            match found.last_mut().filter(|last| last.term == id.term) {
+            match last_ids.last_mut().filter(|last| last.term == id.term) {
                 Some(last) => *last = id,
-                None => found.push(id),
+                None => last_ids.push(id),
             }
         }
-        found
+        last_ids
     }
 
     /// Returns the live blocks at or below the purge point, starting at index `from`.
@@ -273,7 +278,7 @@ impl GroupLog {
 
     /// Returns the total size in bytes of the entries after `index`.
     pub(crate) fn bytes_since(&self, index: u64) -> u64 {
-        let skip = usize::try_from((index + 1).saturating_sub(self.first())).unwrap_or(usize::MAX);
+        let skip = usize::try_from((index + 1).saturating_sub(self.first_index())).unwrap_or(usize::MAX);
         self.entries.iter().skip(skip).map(|slot| u64::from(slot.len)).sum()
     }
 
@@ -289,19 +294,19 @@ impl GroupLog {
         let mut group = Self { metadata, received, ..Self::default() };
         let Some(last) = group.metadata.last else { return Ok(group) };
         drop(entries.split_off(&last.index.saturating_add(1)));
-        let needed = match group.metadata.purged {
+        let unpurged = match group.metadata.purged {
             Some(purged) => entries.split_off(&(purged.index + 1)),
             None => std::mem::take(&mut entries),
         };
-        group.blocks = entries.into_iter().filter(|(_, slot)| slot.block).collect();
-        let first = group.metadata.purged.map(|purged| purged.index + 1).or(needed.keys().next().copied());
-        if needed.len() as u64 != (last.index + 1).saturating_sub(first.unwrap_or(last.index + 1)) {
+        group.blocks = entries.into_iter().filter(|(_, slot)| slot.has_block).collect();
+        let first = group.metadata.purged.map(|purged| purged.index + 1).or(unpurged.keys().next().copied());
+        if unpurged.len() as u64 != (last.index + 1).saturating_sub(first.unwrap_or(last.index + 1)) {
             return Err("unpurged entries are missing from the log");
         }
-        if needed.last_key_value().is_some_and(|(_, slot)| slot.term != last.term) {
+        if unpurged.last_key_value().is_some_and(|(_, slot)| slot.term != last.term) {
             return Err("the last entry does not have the recorded term");
         }
-        group.entries = needed.into_values().collect();
+        group.entries = unpurged.into_values().collect();
         Ok(group)
     }
 }

@@ -1,5 +1,7 @@
 //! Segment index files. An index lists the records of one sealed (full) segment, so that startup need not read the
 //! whole log.
+//!
+//! An index is a stored [`Scan`] without the bodies of entries.
 
 use super::record::Header;
 use super::scan::{Scan, ScannedRecord};
@@ -14,16 +16,16 @@ const VERSION: u8 = 2;
 
 /// Writes the index of a sealed segment. Durable on return.
 pub(crate) async fn write(disk: &dyn Disk, segment: SegmentId, scan: &Scan) -> Result<(), StorageError> {
-    let mut out = Encoder::new(VERSION).u64(segment.number).u64(scan.end).u32(scan.write);
-    out = out.u8(u8::from(scan.salvaged));
+    let mut encoder = Encoder::new(VERSION).u64(segment.number).u64(scan.end).u32(scan.write_number);
+    encoder = encoder.u8(u8::from(scan.is_salvaged));
     for record in &scan.records {
         // The header is stored exactly as in the segment. The header's checksum also covers the segment and offset.
-        out = out.u64(record.offset).bytes(&record.header.encode(segment, record.offset));
+        encoder = encoder.u64(record.offset).bytes(&record.header.encode(segment, record.offset));
         if !record.header.kind.has_entry() {
-            out = out.bytes(&record.body);
+            encoder = encoder.bytes(&record.body);
         }
     }
-    file::replace_checked(disk, &index_path(segment.number), &out.seal()).await
+    file::replace_checked(disk, &index_path(segment.number), &encoder.seal()).await
 }
 
 /// Reads the index of a segment. Returns `None` if the index is missing or damaged; the caller must then scan the
@@ -45,17 +47,18 @@ pub(crate) fn decode(segment: SegmentId, bytes: &[u8]) -> Result<Scan, Malformed
     if fields.u64()? != segment.number {
         return Err(Malformed::Field);
     }
-    let mut scan = Scan { end: fields.u64()?, write: fields.u32()?, write_complete: true, ..Scan::default() };
-    scan.salvaged = fields.u8()? != 0;
+    let mut scan =
+        Scan { end: fields.u64()?, write_number: fields.u32()?, is_write_complete: true, ..Scan::default() };
+    scan.is_salvaged = fields.u8()? != 0;
     while !fields.is_empty() {
-        scan.records.push(record(segment, &mut fields)?);
+        scan.records.push(read_record(segment, &mut fields)?);
     }
     Ok(scan)
 }
 
-fn record(segment: SegmentId, fields: &mut Decoder<'_>) -> Result<ScannedRecord, Malformed> {
+fn read_record(segment: SegmentId, fields: &mut Decoder<'_>) -> Result<ScannedRecord, Malformed> {
     let offset = fields.u64()?;
     let header = Header::decode(segment, offset, fields.bytes()?).ok_or(Malformed::Field)?;
     let body = if header.kind.has_entry() { Bytes::new() } else { Bytes::copy_from_slice(fields.bytes()?) };
-    Ok(ScannedRecord { header, offset, body, damaged: false })
+    Ok(ScannedRecord { header, offset, body, is_damaged: false })
 }

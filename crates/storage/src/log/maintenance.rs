@@ -4,6 +4,9 @@
 //! - *Index*: write an index file for each sealed (full) segment.
 //! - *Relocate*: copy the live entries of a mostly empty or damaged segment to the end of the log.
 //! - *Retire*: delete a segment that has no live entries, or keep its file as a spare for reuse.
+//!
+//! The log is a sequence of files (*segments*), of which only the newest (*active*) one is appended to. An entry is
+//! *live* while Raft or the state machine needs it.
 
 use super::index;
 use super::record::{Header, Location};
@@ -40,29 +43,29 @@ pub(crate) struct MaintenanceTask {
     /// A separate handle to the segment that is being pre-filled. Linux reports a failed write once to each open file
     /// (`errseq_t`). With a shared handle, a sync of zeros could consume the error that tells the writer that its
     /// records are lost.
-    zeroing: Option<(SegmentId, Arc<dyn DiskFile>)>,
+    prefill_file: Option<(SegmentId, Arc<dyn DiskFile>)>,
     /// Number of the newest segment that had records when the log was opened.
     newest_at_start: u64,
 }
 
 impl MaintenanceTask {
     pub(crate) fn new(log: Arc<Log>) -> Self {
-        let written = |segment: &Segment| (segment.end > 0).then_some(segment.id.number);
-        let newest_at_start = log.lock().segments.values().filter_map(written).max().unwrap_or(0);
-        Self { log, zeroing: None, newest_at_start }
+        let number_if_written = |segment: &Segment| (segment.end > 0).then_some(segment.id.number);
+        let newest_at_start = log.lock().segments.values().filter_map(number_if_written).max().unwrap_or(0);
+        Self { log, prefill_file: None, newest_at_start }
     }
 
     /// Runs until the log is closed or stopped.
     pub(crate) async fn run(mut self) {
         let log = Arc::clone(&self.log);
-        let _running = TaskGuard::new(&log);
+        let _guard = TaskGuard::new(&log);
         loop {
-            let woken = log.wake_maintenance.notified();
+            let wakeup = log.wake_maintenance.notified();
             if log.lock_if_usable().is_err() {
                 return;
             }
             let Some(work) = self.next_work() else {
-                woken.await;
+                wakeup.await;
                 continue;
             };
             match self.work(work).await {
@@ -78,33 +81,38 @@ impl MaintenanceTask {
 
     fn next_work(&self) -> Option<Work> {
         let mut state = self.log.lock();
-        if state.salvaged {
-            // Segments with entries that the salvage discarded must stay until the operator has accepted the loss.
+        if state.is_salvaged {
+            // The log was opened for a cluster recovery. Segments with discarded entries must stay until the operator
+            // has accepted the loss.
             return None;
         }
-        let sealed = state.segments.iter().filter(|(_, segment)| segment.sealed);
+        let sealed = state.segments.iter().filter(|(_, segment)| segment.is_sealed);
         let planted_bug = simulation::bug_enabled("retire a segment that is still in use");
         // The active segment begins with a copy of each group's metadata. The newest sealed segment must stay until
         // that copy is durable.
         let active_has_records = state.segments.last_key_value().is_some_and(|(_, active)| active.end > 0);
         let retirable_count = sealed.clone().count().saturating_sub(usize::from(!active_has_records));
-        let mut empty = sealed.clone().take(retirable_count).filter(|(_, segment)| segment.live_bytes == 0);
-        if let Some((number, _)) = empty.next().or_else(|| sealed.clone().next().filter(|_| planted_bug)) {
+        let mut empty_segments =
+            sealed.clone().take(retirable_count).filter(|(_, segment)| segment.live_bytes == 0);
+        if let Some((number, _)) =
+            empty_segments.next().or_else(|| sealed.clone().next().filter(|_| planted_bug))
+        {
             return Some(Work::Retire(*number));
         }
         let relocatable_count = sealed.clone().count().saturating_sub(RELOCATE_SKIP_NEWEST);
-        let relocate = sealed.clone().take(relocatable_count).find(|(_, segment)| {
-            let is_worth_it = segment.damaged || segment.live_bytes < segment.end / RELOCATE_LIVE_DIVISOR;
-            segment.indexed && !segment.stuck && is_worth_it
+        let to_relocate = sealed.clone().take(relocatable_count).find(|(_, segment)| {
+            let should_relocate =
+                segment.is_damaged || segment.live_bytes < segment.end / RELOCATE_LIVE_DIVISOR;
+            segment.is_indexed && !segment.relocation_failed && should_relocate
         });
-        let unindexed = sealed.clone().find(|(_, segment)| !segment.indexed);
+        let unindexed = sealed.clone().find(|(_, segment)| !segment.is_indexed);
         let other_work = unindexed
             .map(|(_, segment)| Work::Index {
                 file: Arc::clone(&segment.file),
                 segment: segment.id,
                 end: segment.end,
             })
-            .or(relocate
+            .or(to_relocate
                 .map(|(_, segment)| Work::Relocate { file: Arc::clone(&segment.file), segment: segment.id }));
         let options = &self.log.options;
         let (_, active) = state.segments.last_key_value()?;
@@ -113,50 +121,51 @@ impl MaintenanceTask {
         if prefill.in_progress || prefill.last_write_large {
             return other_work;
         }
-        let from = prefill.upto.max(prefill.writing_to).next_multiple_of(COMMIT_PAGE_BYTES);
-        let ahead = from.saturating_sub(end.max(prefill.writing_to));
-        if from >= options.segment_bytes || ahead >= options.zero_ahead_bytes {
+        let from = prefill.filled_to.max(prefill.writing_to).next_multiple_of(COMMIT_PAGE_BYTES);
+        let ahead_bytes = from.saturating_sub(end.max(prefill.writing_to));
+        if from >= options.segment_bytes || ahead_bytes >= options.zero_ahead_bytes {
             return other_work;
         }
         prefill.in_progress = true;
-        prefill.upto = from;
+        prefill.filled_to = from;
         let len = options.zero_step_bytes().min(options.segment_bytes - from);
         Some(Work::Zero { segment, from, len })
     }
 
-    async fn work(&mut self, work: Work) -> Result<(), StorageError> {
-        match work {
+    async fn work(&mut self, perform: Work) -> Result<(), StorageError> {
+        match perform {
             Work::Retire(segment) => self.retire(segment).await,
             Work::Zero { segment, from, len } => {
-                let done = self.zero(segment, from, len).await;
+                let result = self.prefill(segment, from, len).await;
                 let mut state = self.log.lock();
                 state.prefill.in_progress = false;
-                if done.is_ok() {
-                    state.prefill.upto = from + len;
+                if result.is_ok() {
+                    state.prefill.filled_to = from + len;
                 }
                 drop(state);
-                self.log.zeroed.notify_one();
-                done
+                self.log.prefill_done.notify_one();
+                result
             }
-            Work::Index { file, segment, end } => self.index(&file, segment, end).await,
+            Work::Index { file, segment, end } => self.write_index(&file, segment, end).await,
             Work::Relocate { file, segment } => self.relocate(&file, segment).await,
         }
     }
 
-    async fn zero(&mut self, segment: SegmentId, from: u64, len: u64) -> Result<(), StorageError> {
+    async fn prefill(&mut self, segment: SegmentId, from: u64, len: u64) -> Result<(), StorageError> {
         let path = segment.path();
-        let file = match &self.zeroing {
+        let file = match &self.prefill_file {
             Some((open, file)) if *open == segment => Arc::clone(file),
             _ => self.log.disk.open(&path, false).await.map_err(io("opening", &path))?,
         };
-        self.zeroing = Some((segment, Arc::clone(&file)));
+        self.prefill_file = Some((segment, Arc::clone(&file)));
         if !write_zeros(&file, &path, from, len).await? {
+            // The disk is full. Stop pre-filling until the writer's next write resets this offset.
             self.log.lock().prefill.writing_to = self.log.options.segment_bytes;
         }
         Ok(())
     }
 
-    async fn index(
+    async fn write_index(
         &self,
         file: &Arc<dyn DiskFile>,
         segment: SegmentId,
@@ -168,24 +177,24 @@ impl MaintenanceTask {
             .segments
             .get_mut(&segment.number)
             .and_then(|segment| segment.pending_index.take());
-        let found = match pending_index {
+        let segment_scan = match pending_index {
             Some(pending_index) => pending_index,
             None => scan(file, segment, Some(end), OnDestroyed::Fail).await?,
         };
-        for record in found.records.iter().filter(|record| record.damaged) {
+        for record in segment_scan.records.iter().filter(|record| record.is_damaged) {
             let location = Location { segment: segment.number, offset: record.offset };
             self.log.report_damage(record.header.group, record.header.id.index, location);
         }
-        if found.end != end {
+        if segment_scan.end != end {
             return Err(StorageError::Corrupt {
                 path: segment.path(),
-                offset: found.end,
+                offset: segment_scan.end,
                 reason: Malformed::Checksum,
             });
         }
-        index::write(&*self.log.disk, segment, &found).await?;
+        index::write(&*self.log.disk, segment, &segment_scan).await?;
         if let Some(segment) = self.log.lock().segments.get_mut(&segment.number) {
-            segment.indexed = true;
+            segment.is_indexed = true;
         }
         Ok(())
     }
@@ -193,19 +202,19 @@ impl MaintenanceTask {
     /// Deletes a segment without live entries, or turns it into a spare. The records that released its entries are
     /// already durable: see [`super::state::State::mark_durable`].
     async fn retire(&mut self, number: u64) -> Result<(), StorageError> {
-        let (segment, spare) = {
+        let (segment, needs_spare) = {
             let mut state = self.log.lock();
-            let spare = state.spares.len() < self.log.options.spare_segments;
-            (state.segments.remove(&number), spare)
+            let needs_spare = state.spares.len() < self.log.options.spare_segments;
+            (state.segments.remove(&number), needs_spare)
         };
         let Some(segment) = segment else { return Ok(()) };
         // Damage that an earlier process repaired is not recorded anywhere, so only segments that this process started
         // are reused.
-        let spare = spare && !segment.damaged && number > self.newest_at_start;
-        self.zeroing.take_if(|(zeroed, _)| *zeroed == segment.id);
+        let is_reusable = needs_spare && !segment.is_damaged && number > self.newest_at_start;
+        self.prefill_file.take_if(|(zeroed, _)| *zeroed == segment.id);
         let (disk, path) = (&self.log.disk, segment.id.path());
         remove_if_exists(&**disk, &index_path(number)).await?;
-        if spare && self.extend_with_zeros(&segment.file, &path).await? {
+        if is_reusable && self.extend_with_zeros(&segment.file, &path).await? {
             let to = spare_path(number);
             disk.rename(&path, &to).await.map_err(io("renaming", &path))?;
             disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
@@ -215,7 +224,7 @@ impl MaintenanceTask {
             disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
         }
         simulation::reached("segment retired");
-        self.log.counters.retired.fetch_add(1, Ordering::Relaxed);
+        self.log.counters.retired_segments.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
@@ -224,43 +233,43 @@ impl MaintenanceTask {
     async fn extend_with_zeros(&self, file: &Arc<dyn DiskFile>, path: &str) -> Result<bool, StorageError> {
         let (mut len, options) = (file.size().await.map_err(io("measuring", path))?, &self.log.options);
         while len < options.segment_bytes {
-            let step = options.zero_step_bytes().min(options.segment_bytes - len);
-            if !write_zeros(file, path, len, step).await? {
+            let chunk_bytes = options.zero_step_bytes().min(options.segment_bytes - len);
+            if !write_zeros(file, path, len, chunk_bytes).await? {
                 return Ok(false);
             }
-            len += step;
+            len += chunk_bytes;
         }
         Ok(true)
     }
 
     /// Appends the live entries of a segment to the end of the log.
     async fn relocate(&self, file: &Arc<dyn DiskFile>, id: SegmentId) -> Result<(), StorageError> {
-        let Some(found) = index::read(&*self.log.disk, id).await? else {
+        let Some(segment_index) = index::read(&*self.log.disk, id).await? else {
             if let Some(segment) = self.log.lock().segments.get_mut(&id.number) {
-                segment.indexed = false;
+                segment.is_indexed = false;
             }
             return Ok(());
         };
-        let (mut step, mut bytes) = (Vec::new(), 0);
-        for record in found.records {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for record in segment_index.records {
             if !record.header.kind.has_entry()
                 || !self.is_live(&record.header, Location { segment: id.number, offset: record.offset })
             {
                 continue;
             }
             bytes += record.header.size();
-            step.push((record.offset, record.header));
+            batch.push((record.offset, record.header));
             if bytes >= RELOCATE_BATCH_BYTES {
-                self.relocate_batch(file, id, std::mem::take(&mut step)).await?;
+                self.relocate_batch(file, id, std::mem::take(&mut batch)).await?;
                 bytes = 0;
             }
         }
-        self.relocate_batch(file, id, step).await?;
+        self.relocate_batch(file, id, batch).await?;
         if let Some(segment) =
             self.log.lock().segments.get_mut(&id.number).filter(|segment| segment.live_bytes > 0)
         {
             tracing::warn!(segment = id.number, bytes = segment.live_bytes, "could not empty a segment");
-            segment.stuck = true;
+            segment.relocation_failed = true;
         }
         Ok(())
     }
@@ -274,9 +283,9 @@ impl MaintenanceTask {
         &self,
         file: &Arc<dyn DiskFile>,
         id: SegmentId,
-        step: Vec<(u64, Header)>,
+        batch: Vec<(u64, Header)>,
     ) -> Result<(), StorageError> {
-        for (offset, header) in step {
+        for (offset, header) in batch {
             let location = Location { segment: id.number, offset };
             let read = read_bodies(file, id, &[(offset, header.len)]).await?.pop().flatten();
             let Some((header, body)) = read else {

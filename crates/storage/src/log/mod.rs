@@ -51,14 +51,14 @@ const COPIED_BYTES_MAX: usize = 8 << 10;
 
 /// A marker file that is written when a running node finds damage that stops the log. The next start then rejects the
 /// directory.
-pub(crate) const DAMAGED: &str = "log.damaged";
+pub(crate) const DAMAGED_MARKER: &str = "log.damaged";
 /// A marker file that exists while the log is open and is deleted by a clean shutdown. If a start finds it, a sync may
 /// have failed, and parts of the newest segment may exist only in the page cache. The marker needs no sync, because it
 /// only matters while that page cache survives.
-pub(crate) const UNSYNCED: &str = "log.unsynced";
+pub(crate) const UNSYNCED_MARKER: &str = "log.unsynced";
 
 /// Number of background tasks: the writer, the maintenance task and the verifier.
-const TASKS: u8 = 3;
+const TASK_COUNT: u8 = 3;
 
 /// One Raft entry, as it is appended to and read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub struct Record {
     pub id: LogId,
     /// Whether the entry contains a block of message payloads. Such an entry is retained after Raft purges it, until a
     /// checkpoint drops the block.
-    pub block: bool,
+    pub has_block: bool,
     /// The opaque content of the entry, at most [`BODY_BYTES_MAX`] bytes.
     pub bytes: Bytes,
 }
@@ -82,9 +82,10 @@ pub struct Log {
     wake_maintenance: Notify,
     wake_verifier: Notify,
     /// Incremented whenever damage is found or repaired.
-    damage: watch::Sender<u64>,
+    damage_changes: watch::Sender<u64>,
     /// Notified when the maintenance task has finished a write of zeros.
-    zeroed: Notify,
+    prefill_done: Notify,
+    /// Set to the first fatal error when the log stops.
     failed: watch::Sender<Option<Arc<StorageError>>>,
     /// Number of background tasks that have finished.
     finished_tasks: watch::Sender<u8>,
@@ -102,14 +103,14 @@ impl Log {
             wake_writer: Notify::new(),
             wake_maintenance: Notify::new(),
             wake_verifier: Notify::new(),
-            damage: watch::Sender::new(0),
-            zeroed: Notify::new(),
+            damage_changes: watch::Sender::new(0),
+            prefill_done: Notify::new(),
             failed: watch::Sender::new(None),
             finished_tasks: watch::Sender::new(0),
         });
-        tokio::spawn(writer::Writer::new(Arc::clone(&log), tail).run());
+        tokio::spawn(writer::Writer::new_metadata(Arc::clone(&log), tail).run());
         tokio::spawn(maintenance::MaintenanceTask::new(Arc::clone(&log)).run());
-        tokio::spawn(verifier::run(Arc::clone(&log)));
+        tokio::spawn(verifier::extents(Arc::clone(&log)));
         log
     }
 
@@ -127,7 +128,7 @@ impl Log {
         self.failed.subscribe()
     }
 
-    /// Stops the log. If the error is damage, first records it for the next start.
+    /// Stops the log. If `error` reports damage, first writes the [`DAMAGED_MARKER`] marker for the next start.
     pub(crate) async fn fail(&self, error: StorageError) -> StorageError {
         write_damage_marker(&*self.disk, &error).await;
         self.stop(error)
@@ -136,20 +137,20 @@ impl Log {
     /// Stops the log permanently. Only the first error is retained, and every queued callback receives it.
     pub(crate) fn stop(&self, error: StorageError) -> StorageError {
         let error = Arc::new(error);
-        let (first, waiting) = {
+        let (first_error, callbacks) = {
             let mut state = self.lock();
-            let first = Arc::clone(state.stopped.get_or_insert_with(|| Arc::clone(&error)));
-            (first, state.take_callbacks())
+            let first_error = Arc::clone(state.stop_error.get_or_insert_with(|| Arc::clone(&error)));
+            (first_error, state.take_callbacks())
         };
-        if Arc::ptr_eq(&first, &error) {
+        if Arc::ptr_eq(&first_error, &error) {
             tracing::error!(%error, "stopping the storage");
-            self.failed.send_replace(Some(Arc::clone(&first)));
+            self.failed.send_replace(Some(Arc::clone(&first_error)));
         }
         self.wake_all();
-        for done in waiting {
-            done(Err(io::Error::other(first.to_string())));
+        for done in callbacks {
+            done(Err(io::Error::other(first_error.to_string())));
         }
-        StorageError::Stopped(first)
+        StorageError::Stopped(first_error)
     }
 
     /// Stops the log if the calling task is unwinding from a panic. The task may have left a change half done, and
@@ -165,38 +166,38 @@ impl Log {
         self.wake_writer.notify_one();
         self.wake_maintenance.notify_one();
         self.wake_verifier.notify_one();
-        self.zeroed.notify_one();
+        self.prefill_done.notify_one();
     }
 
     /// Appends entries. They can be read when this returns; `done` is called after they are durable.
     pub(crate) fn append(
         &self,
-        id: GroupId,
+        group_id: GroupId,
         records: Vec<Record>,
         done: DurableCallback,
     ) -> Result<(), StorageError> {
         let mut queued = Vec::with_capacity(records.len());
         for record in records {
-            check_len(id, "an entry", record.bytes.len())?;
+            check_len(group_id, "an entry", record.bytes.len())?;
             // The checksum is computed on the caller's thread, to keep that work off the single writer task.
-            let block = record.block;
+            let has_block = record.has_block;
             queued.push(QueuedRecord {
-                block,
-                ..QueuedRecord::new(Kind::Entry, id, record.id, copy_if_small(record.bytes))
+                has_block,
+                ..QueuedRecord::new(Kind::Entry, group_id, record.id, copy_if_small(record.bytes))
             });
         }
         let mut state = self.lock_if_usable()?;
-        let group = state.groups.entry(id).or_default();
-        let mut next_index = group.next();
+        let group = state.groups.entry(group_id).or_default();
+        let mut next_index = group.next_index();
         for record in &queued {
             if let Some(expected) = next_index.filter(|next_index| *next_index != record.id.index) {
-                return Err(StorageError::NotNext { group: id, expected, got: record.id.index });
+                return Err(StorageError::NotNext { group: group_id, expected, got: record.id.index });
             }
             next_index = Some(record.id.index + 1);
         }
         for mut record in queued {
             let slot = state.cache_entry(&mut record);
-            state.groups.entry(id).or_default().push(record.id, slot);
+            state.groups.entry(group_id).or_default().push(record.id, slot);
             state.enqueue(Op::Record(record));
         }
         if simulation::bug_enabled("acknowledge before the fsync") {
@@ -211,15 +212,20 @@ impl Log {
     }
 
     /// Queues a block that was received with a snapshot. It is durable after the next [`Log::barrier`].
-    pub(crate) fn receive(&self, id: GroupId, block: LogId, bytes: Bytes) -> Result<(), StorageError> {
-        check_len(id, "a block", bytes.len())?;
+    pub(crate) fn receive(
+        &self,
+        group_id: GroupId,
+        entry_id: LogId,
+        bytes: Bytes,
+    ) -> Result<(), StorageError> {
+        check_len(group_id, "a block", bytes.len())?;
         let mut record = QueuedRecord {
-            block: true,
-            ..QueuedRecord::new(Kind::Received, id, block, copy_if_small(bytes))
+            has_block: true,
+            ..QueuedRecord::new(Kind::Received, group_id, entry_id, copy_if_small(bytes))
         };
         let mut state = self.lock_if_usable()?;
         let slot = state.cache_entry(&mut record);
-        record.released = state.groups.entry(id).or_default().receive(block.index, slot);
+        record.released = state.groups.entry(group_id).or_default().receive(entry_id.index, slot);
         state.enqueue(Op::Record(record));
         drop(state);
         self.wake_writer.notify_one();
@@ -232,7 +238,7 @@ impl Log {
         &self,
         change: impl FnOnce(&mut State) -> Result<Option<QueuedRecord>, StorageError>,
     ) -> Result<(), StorageError> {
-        let (sender, wait) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         {
             let mut state = self.lock_if_usable()?;
             if let Some(record) = change(&mut state)? {
@@ -245,7 +251,7 @@ impl Log {
             state.enqueue(Op::Callback(Box::new(done)));
         }
         self.wake_writer.notify_one();
-        match wait.await {
+        match receiver.await {
             Ok(Ok(())) => Ok(()),
             _ => Err(self.lock_if_usable().err().unwrap_or(StorageError::Closed)),
         }
@@ -287,23 +293,23 @@ impl Log {
                 // Add an empty write, so that damage in the last real write cannot be mistaken for a torn write.
                 state.enqueue(Op::Record(QueuedRecord::noop()));
             }
-            state.closed = true;
+            state.is_closed = true;
         }
         self.wake_all();
         // The sender lives as long as the log, so the wait cannot fail.
-        let _ = finished_tasks.wait_for(|finished_tasks| *finished_tasks == TASKS).await;
-        if self.lock().stopped.is_none()
-            && let Err(error) = file::remove_if_exists(&*self.disk, UNSYNCED).await
+        let _ = finished_tasks.wait_for(|finished_tasks| *finished_tasks == TASK_COUNT).await;
+        if self.lock().stop_error.is_none()
+            && let Err(error) = file::remove_if_exists(&*self.disk, UNSYNCED_MARKER).await
         {
             tracing::warn!(%error, "could not record the clean shutdown; the next start rewrites the newest segment");
         }
     }
 }
 
-/// Writes the [`DAMAGED`] marker file if `error` reports damage.
+/// Writes the [`DAMAGED_MARKER`] marker file if `error` reports damage.
 async fn write_damage_marker(disk: &dyn Disk, error: &StorageError) {
     let StorageError::Corrupt { .. } = error else { return };
-    if let Err(error) = file::replace_checked(disk, DAMAGED, error.to_string().as_bytes()).await {
+    if let Err(error) = file::replace_checked(disk, DAMAGED_MARKER, error.to_string().as_bytes()).await {
         tracing::warn!(%error, "could not record the log damage for the next start");
     }
 }

@@ -3,6 +3,8 @@
 //! A *write* is the sequence of records that the writer syncs together. Each header has the number of its write and a
 //! flag for the last record of the write. With these, a scan can tell a *torn* write (one that a crash interrupted)
 //! from damage.
+//!
+//! A *block* is the message payloads of an entry. The *purge point* of a group is the last entry that Raft has purged.
 
 use super::segment::SegmentId;
 use crate::envelope::{Encoder, Malformed, unseal};
@@ -16,12 +18,13 @@ pub(crate) const ALIGN: u64 = 8;
 /// Maximum length of a record body. It is far above the 4 MiB of a batch, and still small enough to allocate safely.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 
-/// The offset of the segment's salt in a header.
-const SALT_AT: usize = 18;
+/// The offset in a header of the segment's random salt. See [`SegmentId::salt`].
+const SALT_OFFSET: usize = 18;
 const SALT_LEN: usize = 6;
 
-const LAST_OF_WRITE: u8 = 1;
-const BLOCK: u8 = 2;
+// The bits of a header's flags byte.
+const ENDS_WRITE_FLAG: u8 = 1;
+const BLOCK_FLAG: u8 = 2;
 
 /// The type of a record. The numbers are part of the on-disk format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,28 +94,28 @@ pub(crate) struct Header {
     pub(crate) group: GroupId,
     pub(crate) id: LogId,
     /// Whether the entry contains a block of payloads, which may be needed after Raft purges the entry.
-    pub(crate) block: bool,
+    pub(crate) has_block: bool,
     pub(crate) len: u32,
     /// The plain CRC-32C of the body. The header's own checksum covers this field and is seeded with the record's
     /// location.
     pub(crate) body_crc: u32,
     /// The number of the write that contains this record. Starts at 1 in each segment.
-    pub(crate) write: u32,
-    pub(crate) last_of_write: bool,
+    pub(crate) write_number: u32,
+    pub(crate) ends_write: bool,
 }
 
 impl Header {
     /// Returns the header of a [`Kind::Noop`] record that forms a write by itself.
-    pub(crate) fn noop(write: u32) -> Self {
+    pub(crate) fn noop(write_number: u32) -> Self {
         Self {
             kind: Kind::Noop,
             group: GroupId::SYSTEM,
             id: LogId::default(),
-            block: false,
+            has_block: false,
             len: 0,
             body_crc: crc32c::crc32c(&[]),
-            write,
-            last_of_write: true,
+            write_number,
+            ends_write: true,
         }
     }
 
@@ -123,16 +126,16 @@ impl Header {
 
     pub(crate) fn encode(&self, segment: SegmentId, offset: u64) -> [u8; HEADER_LEN] {
         let mut bytes = [0; HEADER_LEN];
-        let mut at = &mut bytes[4..];
-        at.put_u32_le(self.len);
-        at.put_u32_le(self.body_crc);
-        at.put_u32_le(self.write);
-        at.put_u8(self.kind as u8);
-        at.put_u8(u8::from(self.last_of_write) * LAST_OF_WRITE + u8::from(self.block) * BLOCK);
-        at.put_uint_le(segment.salt, SALT_LEN);
-        at.put_u64_le(self.group.get());
-        at.put_u64_le(self.id.index);
-        at.put_u64_le(self.id.term);
+        let mut cursor = &mut bytes[4..];
+        cursor.put_u32_le(self.len);
+        cursor.put_u32_le(self.body_crc);
+        cursor.put_u32_le(self.write_number);
+        cursor.put_u8(self.kind as u8);
+        cursor.put_u8(u8::from(self.ends_write) * ENDS_WRITE_FLAG + u8::from(self.has_block) * BLOCK_FLAG);
+        cursor.put_uint_le(segment.salt, SALT_LEN);
+        cursor.put_u64_le(self.group.get());
+        cursor.put_u64_le(self.id.index);
+        cursor.put_u64_le(self.id.term);
         let crc = header_crc(segment, offset, &bytes[4..]);
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -146,12 +149,12 @@ impl Header {
         let u64_at = |at: usize| bytes[at..].first_chunk().map_or(0, |b| u64::from_le_bytes(*b));
         // Cheap checks come first, because after a torn write this runs at every aligned offset of the rest of the
         // file.
-        if bytes[SALT_AT..SALT_AT + SALT_LEN] != segment.salt.to_le_bytes()[..SALT_LEN] {
+        if bytes[SALT_OFFSET..SALT_OFFSET + SALT_LEN] != segment.salt.to_le_bytes()[..SALT_LEN] {
             return None;
         }
         let kind = Kind::parse(bytes[16])?;
         let (len, flags) = (u32_at(4), bytes[17]);
-        if len as usize > BODY_BYTES_MAX || flags > (LAST_OF_WRITE | BLOCK) {
+        if len as usize > BODY_BYTES_MAX || flags > (ENDS_WRITE_FLAG | BLOCK_FLAG) {
             return None;
         }
         if header_crc(segment, offset, &bytes[4..]) != u32_at(0) {
@@ -161,11 +164,11 @@ impl Header {
             kind,
             group: GroupId::new(u64_at(24)),
             id: LogId { index: u64_at(32), term: u64_at(40) },
-            block: flags & BLOCK != 0,
+            has_block: flags & BLOCK_FLAG != 0,
             len,
             body_crc: u32_at(8),
-            write: u32_at(12),
-            last_of_write: flags & LAST_OF_WRITE != 0,
+            write_number: u32_at(12),
+            ends_write: flags & ENDS_WRITE_FLAG != 0,
         })
     }
 
@@ -188,15 +191,15 @@ pub(crate) fn record_size(len: u32) -> u64 {
 }
 
 /// Appends a record to `parts`, which will be written at offset `start` of `segment`. Returns the offset of the header
-/// in `parts.small()`.
+/// in `parts.inline()`.
 pub(crate) fn put(parts: &mut Parts, segment: SegmentId, start: u64, header: &Header, body: &Bytes) -> usize {
     let offset = start + parts.len() as u64;
-    let at = parts.inline().len();
+    let header_offset = parts.inline().len();
     parts.inline().put_slice(&header.encode(segment, offset));
     parts.put(body);
     let padding = record_size(header.len) - HEADER_LEN as u64 - body.len() as u64;
     parts.inline().put_bytes(0, usize::try_from(padding).unwrap_or(0));
-    at
+    header_offset
 }
 
 const FORMAT: u8 = 1;
@@ -230,19 +233,19 @@ pub(crate) struct GroupMetadata {
     pub(crate) purged: Option<LogId>,
     pub(crate) last: Option<LogId>,
     pub(crate) vote: Option<Vec<u8>>,
-    /// The location of the newest [`Kind::Install`], whose segment may have been retired since. Blocks that were
+    /// The location of the newest [`Kind::Install`], whose segment may have been deleted since. Blocks that were
     /// received before this location, up to the snapshot's last entry, are part of the group.
-    pub(crate) installed: Option<Location>,
+    pub(crate) last_install: Option<Location>,
 }
 
 impl GroupMetadata {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let location = self.installed.unwrap_or_default();
+        let location = self.last_install.unwrap_or_default();
         Encoder::new(FORMAT)
             .log_id(self.purged)
             .log_id(self.last)
             .optional(self.vote.as_deref())
-            .u8(u8::from(self.installed.is_some()))
+            .u8(u8::from(self.last_install.is_some()))
             .u64(location.segment)
             .u64(location.offset)
             .seal()
@@ -254,7 +257,7 @@ impl GroupMetadata {
             purged: fields.log_id()?,
             last: fields.log_id()?,
             vote: fields.optional()?.map(<[u8]>::to_vec),
-            installed: match (fields.u8()?, Location { segment: fields.u64()?, offset: fields.u64()? }) {
+            last_install: match (fields.u8()?, Location { segment: fields.u64()?, offset: fields.u64()? }) {
                 (0, _) => None,
                 (_, location) => Some(location),
             },
@@ -274,11 +277,11 @@ mod tests {
             kind: Kind::Entry,
             group: GroupId::new(3),
             id: LogId { term: 2, index: 9 },
-            block: true,
+            has_block: true,
             len,
             body_crc,
-            write: 4,
-            last_of_write: true,
+            write_number: 4,
+            ends_write: true,
         }
     }
 
@@ -336,7 +339,7 @@ mod tests {
             purged: Some(id),
             last: None,
             vote: Some(vec![1, 2]),
-            installed: Some(Location { segment: 4, offset: 8 }),
+            last_install: Some(Location { segment: 4, offset: 8 }),
         };
         assert_eq!(GroupMetadata::decode(&metadata.encode()), Ok(metadata));
         let start = SegmentStart { previous: Some((4, 77)) };

@@ -1,10 +1,14 @@
 //! Replay: rebuilds the log's in-memory state from the segment files at startup.
 //!
-//! Sealed segments are read from their index files where possible. The newest segment is scanned, and a *torn* last
-//! write (one that a crash interrupted) is discarded. The *head* of a segment is its header record followed by the
-//! metadata of every group.
+//! Sealed (full) segments are read from their index files where possible. The newest segment is scanned, and a *torn*
+//! last write (one that a crash interrupted) is discarded. The *head* of a segment is its header record followed by the
+//! metadata of every group, in [`Kind::State`] records.
+//!
+//! Older segments may be missing because they were *retired*: deleted, or kept as *spare* files for reuse. A *block* is
+//! the message payloads of an entry, and is *live* while the state machine needs it. Blocks that were *received* with a
+//! snapshot become part of the group when that snapshot is *installed*.
 
-use super::UNSYNCED;
+use super::UNSYNCED_MARKER;
 use super::group::{GroupLog, Slot};
 use super::index;
 use super::record::{GroupMetadata, Header, Kind, Location, SegmentStart, put};
@@ -28,6 +32,7 @@ use std::sync::Arc;
 pub(super) struct ReplayedGroup {
     pub(super) metadata: GroupMetadata,
     pub(super) entries: BTreeMap<u64, Slot>,
+    /// Blocks that were received with a snapshot that is not installed yet.
     pub(super) received: BTreeMap<u64, Slot>,
 }
 
@@ -40,11 +45,12 @@ pub(crate) struct Replay {
     spares: Vec<Spare>,
     /// The entries that were found to be damaged.
     pub(super) damaged: Vec<(GroupId, u64, Location)>,
-    /// See [`State::salvaged`].
-    pub(super) salvaged: bool,
+    /// Whether a damaged log is being read for a cluster recovery. See [`State::is_salvaged`].
+    pub(super) is_salvaged: bool,
     tail_file_len: u64,
     pub(super) tail: Tail,
-    finished: BTreeMap<GroupId, GroupLog>,
+    /// The index of each group. Filled by [`Replay::finish`].
+    group_logs: BTreeMap<GroupId, GroupLog>,
 }
 
 impl Replay {
@@ -56,10 +62,10 @@ impl Replay {
             segments: BTreeMap::new(),
             spares: Vec::new(),
             damaged: Vec::new(),
-            salvaged: false,
+            is_salvaged: false,
             tail_file_len,
             tail,
-            finished: BTreeMap::new(),
+            group_logs: BTreeMap::new(),
         }
     }
 
@@ -75,15 +81,17 @@ impl Replay {
         let Some(applied) = applied else { return };
         for (index, slot) in &mut replayed.entries {
             if *index <= applied.index {
-                slot.block = live_blocks.contains(index);
+                slot.has_block = live_blocks.contains(index);
             }
         }
     }
 
     /// Returns true if the log has the entry at `index`, either appended or received with a snapshot.
     pub(crate) fn contains(&self, group: GroupId, index: u64) -> bool {
-        let found = self.groups.get(&group);
-        found.is_some_and(|found| found.entries.contains_key(&index) || found.received.contains_key(&index))
+        let replayed = self.groups.get(&group);
+        replayed.is_some_and(|replayed| {
+            replayed.entries.contains_key(&index) || replayed.received.contains_key(&index)
+        })
     }
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> {
@@ -111,7 +119,7 @@ impl Replay {
             let incomplete = |reason| OpenError::Incomplete { group: id, reason };
             self.tail.group_metadata.insert(id, replayed.metadata.clone());
             let group = GroupLog::from_replay(replayed.metadata, replayed.entries, replayed.received);
-            self.finished.insert(id, group.map_err(incomplete)?);
+            self.group_logs.insert(id, group.map_err(incomplete)?);
         }
         Ok(())
     }
@@ -119,12 +127,12 @@ impl Replay {
     /// Returns the initial state of the running log and of its writer, with the live bytes of each segment counted.
     pub(crate) fn into_parts(self) -> (State, Tail) {
         let mut state = State::default();
-        state.groups = self.finished;
+        state.groups = self.group_logs;
         state.segments = self.segments;
         state.spares = self.spares;
-        state.salvaged = self.salvaged;
+        state.is_salvaged = self.is_salvaged;
         state.prefill = Prefill {
-            upto: self.tail_file_len,
+            filled_to: self.tail_file_len,
             in_progress: false,
             writing_to: self.tail.end,
             last_write_large: false,
@@ -146,7 +154,7 @@ impl Replay {
 
     fn apply(&mut self, segment: u64, record: &ScannedRecord) -> Result<(), Malformed> {
         let Header { kind, group, id, .. } = record.header;
-        if record.damaged {
+        if record.is_damaged {
             self.damaged.push((group, id.index, Location { segment, offset: record.offset }));
         }
         match (kind, &mut self.groups_in_head) {
@@ -184,7 +192,7 @@ impl ReplayedGroup {
             term: id.term,
             len: record.header.len,
             crc: record.header.body_crc,
-            block: record.header.block,
+            has_block: record.header.has_block,
             location: Some(Location { segment, offset: record.offset }),
             bytes: None,
             append_id: 0,
@@ -200,14 +208,15 @@ impl ReplayedGroup {
             Kind::Vote => self.metadata.vote = Some(record.body.to_vec()),
             Kind::State => {
                 let metadata = GroupMetadata::decode(&record.body)?;
-                let (vote, installed) = (metadata.vote.clone(), metadata.installed);
-                self.apply_metadata(metadata, vote, installed);
+                let (vote, last_install) = (metadata.vote.clone(), metadata.last_install);
+                self.apply_metadata(metadata, vote, last_install);
             }
             Kind::Truncate | Kind::Purge | Kind::Install => {
                 let location = Location { segment, offset: record.offset };
-                let installed = if kind == Kind::Install { Some(location) } else { self.metadata.installed };
+                let last_install =
+                    if kind == Kind::Install { Some(location) } else { self.metadata.last_install };
                 let vote = self.metadata.vote.take();
-                self.apply_metadata(GroupMetadata::decode(&record.body)?, vote, installed);
+                self.apply_metadata(GroupMetadata::decode(&record.body)?, vote, last_install);
             }
             Kind::Header | Kind::Remove | Kind::Noop => {}
         }
@@ -218,9 +227,9 @@ impl ReplayedGroup {
         &mut self,
         metadata: GroupMetadata,
         vote: Option<Vec<u8>>,
-        installed: Option<Location>,
+        last_install: Option<Location>,
     ) {
-        self.metadata = GroupMetadata { vote, installed, ..metadata };
+        self.metadata = GroupMetadata { vote, last_install, ..metadata };
         // Only entries after the end are removed. Those up to the purge point may hold live blocks.
         match self.metadata.last {
             Some(last) => drop(self.entries.split_off(&last.index.saturating_add(1))),
@@ -230,10 +239,10 @@ impl ReplayedGroup {
         // exist. Blocks that were received after it, or are beyond the purge point, wait for a later install.
         let purged = self.metadata.purged.map(|purged| purged.index);
         for (index, slot) in std::mem::take(&mut self.received) {
-            let newer = self.entries.get(&index).is_some_and(|entry| entry.location > installed);
-            if slot.location > installed || Some(index) > purged {
+            let has_newer_entry = self.entries.get(&index).is_some_and(|entry| entry.location > last_install);
+            if slot.location > last_install || Some(index) > purged {
                 self.received.insert(index, slot);
-            } else if !newer {
+            } else if !has_newer_entry {
                 self.entries.insert(index, slot);
             }
         }
@@ -243,27 +252,27 @@ impl ReplayedGroup {
 /// The files in the log directory, by type.
 pub(super) struct Listing {
     pub(super) segments: BTreeSet<SegmentId>,
-    indices: BTreeSet<u64>,
+    indexes: BTreeSet<u64>,
     spares: Vec<String>,
 }
 
 pub(super) async fn list(disk: &dyn Disk) -> Result<Listing, StorageError> {
     disk.create_dir(DIR).await.map_err(io("creating", DIR))?;
-    let mut found = Listing { segments: BTreeSet::new(), indices: BTreeSet::new(), spares: Vec::new() };
+    let mut listing = Listing { segments: BTreeSet::new(), indexes: BTreeSet::new(), spares: Vec::new() };
     for name in disk.list(DIR).await.map_err(io("listing", DIR))? {
         let path = format!("{DIR}/{name}");
         match FileKind::parse(&name) {
-            FileKind::Segment(segment) => drop(found.segments.insert(segment)),
-            FileKind::Index(number) => drop(found.indices.insert(number)),
-            FileKind::Spare => found.spares.push(path),
+            FileKind::Segment(segment) => drop(listing.segments.insert(segment)),
+            FileKind::Index(number) => drop(listing.indexes.insert(number)),
+            FileKind::Spare => listing.spares.push(path),
             FileKind::Stray => remove_if_exists(disk, &path).await?,
         }
     }
-    let numbers: BTreeSet<u64> = found.segments.iter().map(|segment| segment.number).collect();
-    for orphan in found.indices.difference(&numbers) {
+    let numbers: BTreeSet<u64> = listing.segments.iter().map(|segment| segment.number).collect();
+    for orphan in listing.indexes.difference(&numbers) {
         remove_if_exists(disk, &index_path(*orphan)).await?;
     }
-    Ok(found)
+    Ok(listing)
 }
 
 pub(super) async fn open_file(
@@ -284,34 +293,34 @@ const REWRITE_BYTES: usize = 1 << 20;
 pub(crate) async fn replay(disk: &Arc<dyn Disk>, options: &StorageOptions) -> Result<Replay, OpenError> {
     let mut listing = list(&**disk).await?;
     let last = last_segment(&**disk, &mut listing).await?;
-    let (segment, file, last_scan) = match last {
+    let (segment, file, newest_scan) = match last {
         Some(last) => last,
         None => {
             let first = SegmentId::new(1, disk.random());
             let file = open_file(&**disk, &first.path(), true).await?;
-            (first, file, Scan { write_complete: true, ..Scan::default() })
+            (first, file, Scan { is_write_complete: true, ..Scan::default() })
         }
     };
     let tail_file_len = file.size().await.map_err(io("measuring", &segment.path()))?;
     let tail = Tail {
         segment,
         file: Arc::clone(&file),
-        end: last_scan.end,
-        write: last_scan.write,
+        end: newest_scan.end,
+        write_number: newest_scan.write_number,
         previous: None,
         group_metadata: BTreeMap::new(),
     };
     let mut replay = Replay::new(tail, tail_file_len);
-    read_sealed_segments(disk, &mut replay, &listing.segments, &last_scan).await?;
-    apply_scan(&mut replay, segment, &last_scan)?;
-    replay.tail.previous = start_of(&last_scan).and_then(|start| start.previous);
-    let found = disk.list("").await.map_err(io("listing", "the data directory"))?;
-    if found.iter().any(|name| name == UNSYNCED) {
-        rewrite_segment(&*file, segment, last_scan.end).await?;
+    read_sealed_segments(disk, &mut replay, &listing.segments, &newest_scan).await?;
+    apply_scan(&mut replay, segment, &newest_scan)?;
+    replay.tail.previous = segment_start(&newest_scan).and_then(|start| start.previous);
+    let names = disk.list("").await.map_err(io("listing", "the data directory"))?;
+    if names.iter().any(|name| name == UNSYNCED_MARKER) {
+        rewrite_segment(&*file, segment, newest_scan.end).await?;
     } else {
-        disk.open(UNSYNCED, true).await.map_err(io("creating", UNSYNCED))?;
+        disk.open(UNSYNCED_MARKER, true).await.map_err(io("creating", UNSYNCED_MARKER))?;
     }
-    repair_tail(&mut replay.tail, &last_scan).await?;
+    repair_tail(&mut replay.tail, &newest_scan).await?;
     replay.segments.insert(segment.number, Segment { end: replay.tail.end, ..Segment::new(segment, file) });
     load_spares(disk, &mut replay, listing.spares, options).await?;
     disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
@@ -332,16 +341,22 @@ async fn last_segment(
     while let Some(segment) = listing.segments.pop_last() {
         let path = segment.path();
         let file = open_file(disk, &path, false).await?;
-        let found = scan(&file, segment, None, OnDestroyed::Fail).await?;
-        if found.write > 1 || (found.write_complete && !found.records.is_empty()) {
+        let segment_scan = scan(&file, segment, None, OnDestroyed::Fail).await?;
+        if segment_scan.write_number > 1
+            || (segment_scan.is_write_complete && !segment_scan.records.is_empty())
+        {
             // The segment may have been sealed and indexed just before a crash. That index would lack the records
             // written from now on.
             remove_if_exists(disk, &index_path(segment.number)).await?;
-            return Ok(Some((segment, file, found)));
+            return Ok(Some((segment, file, segment_scan)));
         }
-        let before = listing.segments.last().map_or(0, |before| before.number);
-        if before + 1 != segment.number {
-            return Err(StorageError::Corrupt { path, offset: found.end, reason: Malformed::Checksum });
+        let previous_number = listing.segments.last().map_or(0, |before| before.number);
+        if previous_number + 1 != segment.number {
+            return Err(StorageError::Corrupt {
+                path,
+                offset: segment_scan.end,
+                reason: Malformed::Checksum,
+            });
         }
         simulation::reached("unbegun segment removed");
         remove_if_exists(disk, &path).await?;
@@ -350,46 +365,49 @@ async fn last_segment(
     Ok(None)
 }
 
+/// Replays `segments` in order. `newest_scan` is the scan of the newest segment, which follows them.
 async fn read_sealed_segments(
     disk: &Arc<dyn Disk>,
     replay: &mut Replay,
     segments: &BTreeSet<SegmentId>,
-    last: &Scan,
+    newest_scan: &Scan,
 ) -> Result<(), OpenError> {
     // The end offset of each segment is recorded in the header of the next one.
-    let mut before: Option<(SegmentId, u64)> = None;
-    let mut following = segments.iter().copied().skip(1);
+    let mut previous_end: Option<(SegmentId, u64)> = None;
+    let mut next_segments = segments.iter().copied().skip(1);
     for id in segments.iter().copied() {
-        let (file, next) = (open_file(&**disk, &id.path(), false).await?, following.next());
-        let (found, indexed) = match index::read(&**disk, id).await? {
-            Some(found) => (found, true),
+        let (file, next) = (open_file(&**disk, &id.path(), false).await?, next_segments.next());
+        let (segment_scan, is_indexed) = match index::read(&**disk, id).await? {
+            Some(segment_index) => (segment_index, true),
             None => {
                 let start = match next {
                     Some(next) => read_start(&open_file(&**disk, &next.path(), false).await?, next).await?,
-                    None => start_of(last),
+                    None => segment_start(newest_scan),
                 };
-                let end = start.and_then(|start| start.previous).filter(|(before, _)| *before == id.number);
+                let end = start.and_then(|start| start.previous).filter(|(number, _)| *number == id.number);
                 (scan(&file, id, end.map(|(_, end)| end), OnDestroyed::Fail).await?, false)
             }
         };
-        check_end(before, &found)?;
-        before = (!found.salvaged).then_some((id, found.end));
-        apply_scan(replay, id, &found)?;
-        let segment = Segment { end: found.end, sealed: true, indexed, ..Segment::new(id, file) };
+        check_end(previous_end, &segment_scan)?;
+        previous_end = (!segment_scan.is_salvaged).then_some((id, segment_scan.end));
+        apply_scan(replay, id, &segment_scan)?;
+        let segment =
+            Segment { end: segment_scan.end, is_sealed: true, is_indexed, ..Segment::new(id, file) };
         replay.segments.insert(id.number, segment);
     }
-    check_end(before, last)?;
+    check_end(previous_end, newest_scan)?;
     Ok(())
 }
 
-fn start_of(scan: &Scan) -> Option<SegmentStart> {
+/// Decodes the segment's header record, if the scan found one.
+fn segment_start(scan: &Scan) -> Option<SegmentStart> {
     let first = scan.records.first().filter(|record| record.header.kind == Kind::Header)?;
     SegmentStart::decode(&first.body).ok()
 }
 
 /// Checks that the previous segment ends at the offset that the header record in `scan` states.
-fn check_end(before: Option<(SegmentId, u64)>, scan: &Scan) -> Result<(), StorageError> {
-    let Some((segment, end)) = before.filter(|_| !scan.salvaged) else { return Ok(()) };
+fn check_end(previous_end: Option<(SegmentId, u64)>, scan: &Scan) -> Result<(), StorageError> {
+    let Some((segment, end)) = previous_end.filter(|_| !scan.is_salvaged) else { return Ok(()) };
     let path = segment.path();
     let corrupt = |reason| StorageError::Corrupt { path: path.clone(), offset: end, reason };
     let first = scan.records.first().filter(|record| record.header.kind == Kind::Header);
@@ -430,14 +448,14 @@ pub(super) async fn rewrite_segment(
 ) -> Result<(), StorageError> {
     simulation::reached("log segment rewritten during recovery");
     let path = segment.path();
-    let (mut offset, mut step) = (0, REWRITE_BYTES);
+    let (mut offset, mut chunk_bytes) = (0, REWRITE_BYTES);
     while offset < end {
-        let len = usize::try_from(end - offset).unwrap_or(usize::MAX).min(step);
+        let len = usize::try_from(end - offset).unwrap_or(usize::MAX).min(chunk_bytes);
         match unreadable::try_read(file, offset, len).await.map_err(io("reading", &path))? {
             Some(bytes) => file.write_at(offset, bytes).await.map_err(io("writing", &path))?,
-            None if step == unreadable::PAGE => {}
+            None if chunk_bytes == unreadable::PAGE => {}
             None => {
-                step = unreadable::PAGE;
+                chunk_bytes = unreadable::PAGE;
                 continue;
             }
         }
@@ -450,7 +468,7 @@ pub(super) async fn rewrite_segment(
 /// record. Always syncs the file, because the replay may have read data that existed only in the page cache.
 async fn repair_tail(tail: &mut Tail, scan: &Scan) -> Result<(), StorageError> {
     let path = tail.segment.path();
-    if !scan.write_complete || !scan.stray.is_empty() {
+    if !scan.is_write_complete || !scan.stray.is_empty() {
         simulation::reached("torn tail truncated");
     }
     for (offset, size) in &scan.stray {
@@ -458,15 +476,15 @@ async fn repair_tail(tail: &mut Tail, scan: &Scan) -> Result<(), StorageError> {
         let zeros = Bytes::from(vec![0; usize::try_from(*size).unwrap_or(0)]);
         tail.file.write_at(*offset, zeros).await.map_err(io("writing", &path))?;
     }
-    if !scan.write_complete {
+    if !scan.is_write_complete {
         // The stray records must be durably erased first. Together with the next record they would look like damage.
         tail.file.sync().await.map_err(io("syncing", &path))?;
         let mut record = Parts::default();
-        put(&mut record, tail.segment, tail.end, &Header::noop(tail.write + 1), &Bytes::new());
+        put(&mut record, tail.segment, tail.end, &Header::noop(tail.write_number + 1), &Bytes::new());
         let len = record.len() as u64;
         tail.file.commit_at(tail.end, vec![record.concat()]).await.map_err(io("writing", &path))?;
         tail.end += len;
-        tail.write += 1;
+        tail.write_number += 1;
     }
     tail.file.sync().await.map_err(io("syncing", &path))
 }

@@ -1,8 +1,11 @@
 //! Salvage: reads the remaining records of a log with destroyed headers or missing files, for `quorate cluster
 //! recover`.
 //!
-//! A salvage treats every existing segment as closed, and continues the log in a new one. It writes no record until the operator has
-//! accepted the loss. Then each segment gets an index of the records that were found, so later starts never scan the destroyed bytes.
+//! A salvage treats every existing segment as sealed (full), and continues the log in a new one. It writes no record
+//! until the operator has accepted the loss. Then each segment gets an index of the records that were found, so later
+//! starts never scan the destroyed bytes.
+//!
+//! A *live block* is the message payloads of an applied entry that the state machine still needs.
 
 use super::group::Slot;
 use super::record::{Kind, Location};
@@ -11,7 +14,7 @@ use super::scan::{OnDestroyed, Scan, scan};
 use super::segment::{DIR, SegmentId};
 use super::state::{QueuedRecord, Segment};
 use super::writer::Tail;
-use super::{DAMAGED, Log, index};
+use super::{DAMAGED_MARKER, Log, index};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{OpenError, StorageError, io};
 use crate::file::remove_if_exists;
@@ -30,11 +33,11 @@ const MISSING_LOCATION: Location = Location { segment: 0, offset: 0 };
 pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
     let mut segments = list(disk).await?.segments;
     let (id, file) = empty_newest_segment(disk, &mut segments).await?;
-    let mut found = Vec::new();
+    let mut scanned_segments = Vec::new();
     for id in segments {
         let path = id.path();
         let file = open_file(disk, &path, false).await?;
-        let (records, indexed) = match index::read(disk, id).await? {
+        let (records, is_indexed) = match index::read(disk, id).await? {
             Some(records) => (records, true),
             None => {
                 let records = scan(&file, id, None, OnDestroyed::Skip).await?;
@@ -43,23 +46,26 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
                 (without_broken_head(records), false)
             }
         };
-        found.push((Segment { end: records.end, sealed: true, indexed, ..Segment::new(id, file) }, records));
+        scanned_segments.push((
+            Segment { end: records.end, is_sealed: true, is_indexed, ..Segment::new(id, file) },
+            records,
+        ));
     }
-    let previous = found.last().map(|(segment, _)| (segment.id.number, segment.end));
+    let previous = scanned_segments.last().map(|(segment, _)| (segment.id.number, segment.end));
     let tail = Tail {
         segment: id,
         file: Arc::clone(&file),
         end: 0,
-        write: 0,
+        write_number: 0,
         previous,
         group_metadata: BTreeMap::new(),
     };
     let mut replay = Replay::new(tail, 0);
-    replay.salvaged = true;
+    replay.is_salvaged = true;
     replay.segments.insert(id.number, Segment::new(id, file));
-    for (mut segment, records) in found {
+    for (mut segment, records) in scanned_segments {
         apply_scan(&mut replay, segment.id, &records)?;
-        segment.pending_index = (!segment.indexed).then_some(Scan { salvaged: true, ..records });
+        segment.pending_index = (!segment.is_indexed).then_some(Scan { is_salvaged: true, ..records });
         replay.segments.insert(segment.id.number, segment);
     }
     Ok(replay)
@@ -113,7 +119,7 @@ impl Replay {
         let received = std::mem::take(&mut replayed.received);
         // The install record of the received blocks may be lost. Setting `installed` makes later starts install them
         // too.
-        replayed.metadata.installed = Some(Location { segment: self.tail.segment.number, offset: 0 });
+        replayed.metadata.last_install = Some(Location { segment: self.tail.segment.number, offset: 0 });
         for index in live_blocks {
             // A block that came with a snapshot is committed. An entry with the same index may not be.
             if let Some(slot) = received.get(index) {
@@ -124,18 +130,18 @@ impl Replay {
                 Slot { location: Some(MISSING_LOCATION), ..Slot::unknown() }
             });
         }
-        let next = |last: Option<LogId>| last.map_or(0, |last| last.index + 1);
+        let next_index = |last: Option<LogId>| last.map_or(0, |last| last.index + 1);
         let mut last = applied;
-        while let Some(slot) = replayed.entries.get(&next(last)) {
+        while let Some(slot) = replayed.entries.get(&next_index(last)) {
             if last.is_some_and(|last| slot.term < last.term) {
                 // This entry was truncated, but the truncation record is lost.
                 break;
             }
-            last = Some(LogId { term: slot.term, index: next(last) });
+            last = Some(LogId { term: slot.term, index: next_index(last) });
         }
-        let discarded = next(replayed.metadata.last).saturating_sub(next(last));
+        let discarded_count = next_index(replayed.metadata.last).saturating_sub(next_index(last));
         (replayed.metadata.purged, replayed.metadata.last) = (applied, last);
-        discarded
+        discarded_count
     }
 
     /// Removes a group from the replayed log.
@@ -155,7 +161,7 @@ impl Log {
         }
         // Force the first write of the new segment, which records the metadata of every group.
         self.change(|_| Ok(Some(QueuedRecord::noop()))).await?;
-        remove_if_exists(&*self.disk, DAMAGED).await?;
+        remove_if_exists(&*self.disk, DAMAGED_MARKER).await?;
         self.disk.sync_dir("").await.map_err(io("syncing", "the data directory"))
     }
 }

@@ -15,7 +15,7 @@ use quorate_types::simulation;
 use std::sync::Arc;
 
 /// Bytes read at a time, so that a scan never holds a whole segment in memory.
-const CHUNK: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// A record and its offset. `body` is empty for entries, because a replay does not need their bytes.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct ScannedRecord {
     pub(crate) offset: u64,
     pub(crate) body: Bytes,
     /// Whether the record is an entry whose bytes on disk are damaged.
-    pub(crate) damaged: bool,
+    pub(crate) is_damaged: bool,
 }
 
 /// The result of scanning a segment.
@@ -34,13 +34,13 @@ pub(crate) struct Scan {
     /// The offset at which the last valid record ends.
     pub(crate) end: u64,
     /// Number of the write that the last valid record belongs to.
-    pub(crate) write: u32,
+    pub(crate) write_number: u32,
     /// Whether the last valid record is the last record of its write.
-    pub(crate) write_complete: bool,
+    pub(crate) is_write_complete: bool,
     /// The offset and size of each valid record beyond `end`. These are left over from a torn write and must be zeroed.
     pub(crate) stray: Vec<(u64, u64)>,
-    /// Whether a salvage made this scan. If so, records may be missing anywhere in the segment.
-    pub(crate) salvaged: bool,
+    /// Whether this scan was made to salvage a damaged log. If so, records may be missing anywhere in the segment.
+    pub(crate) is_salvaged: bool,
 }
 
 /// How a scan treats a destroyed record: one that is neither torn, nor correctable, nor an entry with a valid header.
@@ -54,20 +54,20 @@ pub(crate) enum OnDestroyed {
 
 impl Scan {
     /// Returns the scan result of a sealed segment with the given records.
-    pub(crate) fn of_sealed(records: Vec<ScannedRecord>, end: u64, write: u32) -> Self {
-        Self { records, end, write, write_complete: true, ..Self::default() }
+    pub(crate) fn of_sealed(records: Vec<ScannedRecord>, end: u64, write_number: u32) -> Self {
+        Self { records, end, write_number, is_write_complete: true, ..Self::default() }
     }
 
     /// Returns true if a record with this header may come next: it continues an incomplete write or starts the next
     /// write.
     fn continues_with(&self, header: &Header) -> bool {
-        let same = !self.write_complete && header.write == self.write;
-        same || header.write == self.write + 1
+        let is_same_write = !self.is_write_complete && header.write_number == self.write_number;
+        is_same_write || header.write_number == self.write_number + 1
     }
 
     fn push(&mut self, record: ScannedRecord) {
-        self.write = record.header.write;
-        self.write_complete = record.header.last_of_write;
+        self.write_number = record.header.write_number;
+        self.is_write_complete = record.header.ends_write;
         self.end += record.header.size();
         self.records.push(record);
     }
@@ -77,7 +77,9 @@ impl Scan {
 struct SegmentReader {
     file: Arc<dyn DiskFile>,
     path: String,
+    /// The length of the file in bytes.
     len: u64,
+    /// The file offset of the buffered `bytes`.
     start: u64,
     bytes: Bytes,
 }
@@ -92,17 +94,17 @@ impl SegmentReader {
     /// Reads `len` bytes at `offset`, or fewer at the end of the file.
     async fn get(&mut self, offset: u64, len: usize) -> Result<Bytes, StorageError> {
         let len = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX).min(len);
-        let inside = |reader: &Self| {
+        let buffered_slice = |reader: &Self| {
             let from = usize::try_from(offset.checked_sub(reader.start)?).ok()?;
             (from.checked_add(len)? <= reader.bytes.len()).then(|| reader.bytes.slice(from..from + len))
         };
-        if let Some(found) = inside(self) {
-            return Ok(found);
+        if let Some(slice) = buffered_slice(self) {
+            return Ok(slice);
         }
-        let bytes = unreadable::read(&*self.file, offset, len.max(CHUNK)).await;
+        let bytes = unreadable::read(&*self.file, offset, len.max(CHUNK_BYTES)).await;
         self.bytes = bytes.map_err(io("reading", &self.path))?;
         self.start = offset;
-        Ok(inside(self).unwrap_or_else(|| self.bytes.clone()))
+        Ok(buffered_slice(self).unwrap_or_else(|| self.bytes.clone()))
     }
 
     /// Returns the header at `offset` if it is valid and its record fits in the file.
@@ -120,31 +122,31 @@ impl SegmentReader {
         }
         // A copy, because a slice would keep the chunk in memory.
         let body = if header.kind.has_entry() { Bytes::new() } else { Bytes::copy_from_slice(&body) };
-        Ok(Some(ScannedRecord { header, offset, body, damaged: false }))
+        Ok(Some(ScannedRecord { header, offset, body, is_damaged: false }))
     }
 
     /// Returns the corrected record at `offset` if only one bit has flipped. The bytes on disk stay wrong, so an entry
     /// is marked as damaged and will be rewritten.
-    async fn corrected(
+    async fn read_corrected(
         &mut self,
         segment: SegmentId,
         offset: u64,
     ) -> Result<Option<ScannedRecord>, StorageError> {
         let bytes = self.get(offset, HEADER_LEN).await?;
-        let intact = Header::decode(segment, offset, &bytes);
-        let header = intact.or_else(|| flipped_bit::correct_header(segment, offset, &bytes));
+        let intact_header = Header::decode(segment, offset, &bytes);
+        let header = intact_header.or_else(|| flipped_bit::correct_header(segment, offset, &bytes));
         let fits = |header: &Header| record_size(header.len) <= (self.len + ALIGN).saturating_sub(offset);
         let Some(header) = header.filter(fits) else { return Ok(None) };
         let body = self.get(offset + HEADER_LEN as u64, header.len as usize).await?;
         let body = match header.matches_body(&body) {
             true => Some(body.to_vec()),
-            false if intact.is_some() => flipped_bit::correct(&body, header.body_crc),
+            false if intact_header.is_some() => flipped_bit::correct(&body, header.body_crc),
             false => None,
         };
-        let damaged = header.kind.has_entry();
+        let is_damaged = header.kind.has_entry();
         let scanned = |body: Vec<u8>| {
-            let body = if damaged { Bytes::new() } else { body.into() };
-            ScannedRecord { header, offset, body, damaged }
+            let body = if is_damaged { Bytes::new() } else { body.into() };
+            ScannedRecord { header, offset, body, is_damaged }
         };
         Ok(body.map(scanned))
     }
@@ -157,46 +159,46 @@ impl SegmentReader {
         Ok(read.map_err(io("reading", &self.path))?.is_some())
     }
 
-    /// The first valid header at or after `offset`, and its offset.
+    /// Returns the first valid header at or after `offset`, and its offset.
     async fn next_header(
         &mut self,
         segment: SegmentId,
         mut offset: u64,
     ) -> Result<Option<(u64, Header)>, StorageError> {
         while offset + HEADER_LEN as u64 <= self.len {
-            let chunk = self.get(offset, CHUNK).await?;
-            let Some(at) = find_header(segment, offset, &chunk) else {
+            let chunk = self.get(offset, CHUNK_BYTES).await?;
+            let Some(header_offset) = find_header(segment, offset, &chunk) else {
                 // The next chunk begins where a header could have been cut off by the end of this one.
                 offset += (chunk.len().saturating_sub(HEADER_LEN) as u64 / ALIGN + 1) * ALIGN;
                 continue;
             };
-            if let Some(header) = self.header(segment, at).await? {
-                return Ok(Some((at, header)));
+            if let Some(header) = self.header(segment, header_offset).await? {
+                return Ok(Some((header_offset, header)));
             }
-            offset = at + ALIGN;
+            offset = header_offset + ALIGN;
         }
         Ok(None)
     }
 
-    /// Searches for valid records after the invalid record at `offset`, which belongs to write number `torn` or an
-    /// earlier one.
+    /// Searches for valid records after the invalid record at `offset`, which belongs to write number `invalid_write`
+    /// or an earlier one.
     async fn search_after(
         &mut self,
         segment: SegmentId,
         offset: u64,
-        torn: u32,
+        invalid_write: u32,
     ) -> Result<AfterInvalid, StorageError> {
         let (mut offset, mut stray) = (offset, Vec::new());
-        while let Some((at, header)) = self.next_header(segment, offset).await? {
-            offset = at + ALIGN;
-            if let Some(record) = self.body(header, at).await? {
-                // A record of an earlier write is left over from an earlier torn write. A start may have zeroed it and
-                // then failed to sync.
-                if record.header.write > torn {
-                    return Ok(AfterInvalid::LaterWrite(record.header.write));
+        while let Some((header_offset, header)) = self.next_header(segment, offset).await? {
+            offset = header_offset + ALIGN;
+            if let Some(record) = self.body(header, header_offset).await? {
+                // A record of an earlier write is left over from an earlier torn write. A previous startup may have
+                // zeroed it and then failed to sync.
+                if record.header.write_number > invalid_write {
+                    return Ok(AfterInvalid::LaterWrite(record.header.write_number));
                 }
-                offset = at + record.header.size();
-                stray.push((at, record.header.size()));
+                offset = header_offset + record.header.size();
+                stray.push((header_offset, record.header.size()));
             }
         }
         Ok(AfterInvalid::NoLaterWrite { stray })
@@ -227,50 +229,50 @@ pub(crate) async fn scan(
     on_destroyed: OnDestroyed,
 ) -> Result<Scan, StorageError> {
     let mut reader = SegmentReader::open(file, &segment.path()).await?;
-    let mut found = Scan { write_complete: true, ..Scan::default() };
+    let mut scan = Scan { is_write_complete: true, ..Scan::default() };
     let mut newest_write = 0;
-    while end.is_none_or(|end| found.end < end) {
-        let header = reader.header(segment, found.end).await?.filter(|header| found.continues_with(header));
+    while end.is_none_or(|end| scan.end < end) {
+        let header = reader.header(segment, scan.end).await?.filter(|header| scan.continues_with(header));
         let intact = match header {
-            Some(header) => reader.body(header, found.end).await?,
+            Some(header) => reader.body(header, scan.end).await?,
             None => None,
         };
         if let Some(record) = intact {
-            found.push(record);
+            scan.push(record);
             continue;
         }
         // The invalid record starts the next write if the last one is complete. Otherwise it belongs to the incomplete
         // write.
-        let torn = if found.write_complete { found.write + 1 } else { found.write };
-        if end.is_none() && torn >= newest_write && reader.is_readable(found.end, header).await? {
-            match reader.search_after(segment, found.end, torn).await? {
+        let invalid_write = if scan.is_write_complete { scan.write_number + 1 } else { scan.write_number };
+        if end.is_none() && invalid_write >= newest_write && reader.is_readable(scan.end, header).await? {
+            match reader.search_after(segment, scan.end, invalid_write).await? {
                 AfterInvalid::LaterWrite(write) => newest_write = write,
                 AfterInvalid::NoLaterWrite { stray } => {
-                    found.stray = stray;
+                    scan.stray = stray;
                     break;
                 }
             }
         }
         if let Some(header) = header.filter(|header| header.kind.has_entry()) {
-            found.push(ScannedRecord { header, offset: found.end, body: Bytes::new(), damaged: true });
+            scan.push(ScannedRecord { header, offset: scan.end, body: Bytes::new(), is_damaged: true });
             continue;
         }
-        let corrected = reader.corrected(segment, found.end).await?;
-        if let Some(record) = corrected.filter(|record| found.continues_with(&record.header)) {
+        let corrected = reader.read_corrected(segment, scan.end).await?;
+        if let Some(record) = corrected.filter(|record| scan.continues_with(&record.header)) {
             simulation::reached("flipped bit corrected");
-            tracing::warn!(path = segment.path(), offset = found.end, "corrected a flipped bit");
-            found.push(record);
+            tracing::warn!(path = segment.path(), offset = scan.end, "corrected a flipped bit");
+            scan.push(record);
             continue;
         }
         if on_destroyed == OnDestroyed::Fail {
             let reason = Malformed::Checksum;
-            return Err(StorageError::Corrupt { path: segment.path(), offset: found.end, reason });
+            return Err(StorageError::Corrupt { path: segment.path(), offset: scan.end, reason });
         }
-        let Some((offset, header)) = reader.next_header(segment, found.end + ALIGN).await? else { break };
-        tracing::warn!(path = segment.path(), from = found.end, to = offset, "skipping destroyed records");
-        (found.end, found.write, found.write_complete) = (offset, header.write, false);
+        let Some((offset, header)) = reader.next_header(segment, scan.end + ALIGN).await? else { break };
+        tracing::warn!(path = segment.path(), from = scan.end, to = offset, "skipping destroyed records");
+        (scan.end, scan.write_number, scan.is_write_complete) = (offset, header.write_number, false);
     }
-    Ok(found)
+    Ok(scan)
 }
 
 /// Reads the header record of a segment, which describes the previous segment. Returns `None` if it is missing or
@@ -290,9 +292,9 @@ pub(crate) async fn read_start(
 /// Returns the file offset of the first valid header in `chunk`, which begins at `offset`.
 fn find_header(segment: SegmentId, offset: u64, chunk: &[u8]) -> Option<u64> {
     let step = usize::try_from(ALIGN).unwrap_or(8);
-    (0..chunk.len().saturating_sub(HEADER_LEN - 1)).step_by(step).find_map(|at| {
-        let here = offset + at as u64;
-        Header::decode(segment, here, chunk.get(at..)?).map(|_| here)
+    (0..chunk.len().saturating_sub(HEADER_LEN - 1)).step_by(step).find_map(|chunk_offset| {
+        let file_offset = offset + chunk_offset as u64;
+        Header::decode(segment, file_offset, chunk.get(chunk_offset..)?).map(|_| file_offset)
     })
 }
 
@@ -313,8 +315,8 @@ pub(crate) async fn read_bodies(
     let bytes = unreadable::read(&**file, first.0, len).await.map_err(io("reading", &segment.path()))?;
     let mut bodies = Vec::with_capacity(extents.len());
     for (offset, _) in extents {
-        let at = usize::try_from(offset - first.0).unwrap_or(usize::MAX).min(bytes.len());
-        let record = bytes.slice(at..);
+        let start = usize::try_from(offset - first.0).unwrap_or(usize::MAX).min(bytes.len());
+        let record = bytes.slice(start..);
         let found = Header::decode(segment, *offset, &record).and_then(|header| {
             let body = HEADER_LEN..HEADER_LEN + header.len as usize;
             let body = (body.end <= record.len()).then(|| record.slice(body))?;

@@ -1,6 +1,10 @@
 //! The in-memory state of the log: group indexes, segments, the write queue and the entry cache.
 //!
 //! One mutex protects all of it and is never held across an await.
+//!
+//! A *segment* is one file of the log, and a [`Slot`] is the index data of one entry. A record is *live* until a later
+//! durable record *releases* it. To *relocate* an entry is to copy it to the end of the log. A *block* is the message
+//! payloads of an entry.
 
 use super::group::{GroupLog, Released, ReleasedRecord, Slot};
 use super::record::{GroupMetadata, Kind, Location, record_size};
@@ -22,7 +26,7 @@ pub(crate) struct QueuedRecord {
     pub(crate) kind: Kind,
     pub(crate) group: GroupId,
     pub(crate) id: LogId,
-    pub(crate) block: bool,
+    pub(crate) has_block: bool,
     pub(crate) body: Bytes,
     pub(crate) body_crc: u32,
     /// The group's purge point and last log ID after this record, if its kind sets them.
@@ -30,7 +34,7 @@ pub(crate) struct QueuedRecord {
     /// The records that become garbage once this record is durable.
     pub(crate) released: Released,
     /// The previous location of an entry that is being relocated.
-    pub(crate) from: Option<Location>,
+    pub(crate) old_location: Option<Location>,
     /// The [`Slot::append_id`] of the entry.
     pub(crate) append_id: u64,
 }
@@ -42,12 +46,12 @@ impl QueuedRecord {
             kind,
             group,
             id,
-            block: false,
+            has_block: false,
             body,
             body_crc,
             metadata: None,
             released: Vec::new(),
-            from: None,
+            old_location: None,
             append_id: 0,
         }
     }
@@ -65,7 +69,7 @@ impl QueuedRecord {
         released: Released,
     ) -> Self {
         // This record changes neither the vote nor the stored install location, so both are omitted.
-        let metadata = GroupMetadata { vote: None, installed: None, ..metadata.clone() };
+        let metadata = GroupMetadata { vote: None, last_install: None, ..metadata.clone() };
         let body = Bytes::from(metadata.encode());
         let id = metadata.last.unwrap_or_default();
         Self { metadata: Some(metadata), released, ..Self::new(kind, group, id, body) }
@@ -80,6 +84,7 @@ impl QueuedRecord {
     }
 }
 
+/// An item in the write queue.
 pub(crate) enum Op {
     Record(QueuedRecord),
     Callback(DurableCallback),
@@ -94,15 +99,15 @@ pub(crate) struct Segment {
     /// Bytes of records that are still needed.
     pub(crate) live_bytes: u64,
     /// Whether the segment is full and accepts no more writes.
-    pub(crate) sealed: bool,
+    pub(crate) is_sealed: bool,
     /// Whether the segment has an index file.
-    pub(crate) indexed: bool,
+    pub(crate) is_indexed: bool,
     /// The content for the index file, if the writer collected it. Otherwise indexing has to scan the segment.
     pub(crate) pending_index: Option<Scan>,
     /// Whether damage was found in the segment. If so, its live entries are relocated and its file is not reused.
-    pub(crate) damaged: bool,
+    pub(crate) is_damaged: bool,
     /// Whether live bytes remained after a relocation. If so, relocation is not attempted again.
-    pub(crate) stuck: bool,
+    pub(crate) relocation_failed: bool,
 }
 
 impl Segment {
@@ -112,16 +117,16 @@ impl Segment {
             file,
             end: 0,
             live_bytes: 0,
-            sealed: false,
-            indexed: false,
+            is_sealed: false,
+            is_indexed: false,
             pending_index: None,
-            damaged: false,
-            stuck: false,
+            is_damaged: false,
+            relocation_failed: false,
         }
     }
 }
 
-/// The fully written file of a retired segment, kept for reuse as a new segment.
+/// The fully written file of a segment that is no longer needed, kept for reuse as a new segment.
 pub(crate) struct Spare {
     pub(crate) path: String,
     pub(crate) file: Arc<dyn DiskFile>,
@@ -131,7 +136,7 @@ pub(crate) struct Spare {
 #[derive(Debug, Default)]
 pub(crate) struct Prefill {
     /// The offset up to which the file has been written, with zeros or records.
-    pub(crate) upto: u64,
+    pub(crate) filled_to: u64,
     /// Whether the maintenance task is writing zeros from `upto` on.
     pub(crate) in_progress: bool,
     /// The offset up to which the writer has written or is writing records.
@@ -166,18 +171,18 @@ pub(crate) struct State {
     superseded: BTreeMap<u64, Location>,
     /// The locations of the damaged entries, by group and index.
     pub(super) damaged: BTreeMap<(GroupId, u64), Location>,
-    /// The log was opened by a salvage. No file is changed or removed in the background.
-    pub(crate) salvaged: bool,
-    pub(crate) stopped: Option<Arc<StorageError>>,
-    pub(crate) closed: bool,
+    /// Whether a damaged log was opened for a cluster recovery. If so, no file is changed or removed in the background.
+    pub(crate) is_salvaged: bool,
+    pub(crate) stop_error: Option<Arc<StorageError>>,
+    pub(crate) is_closed: bool,
 }
 
 impl State {
     /// Fails if the log has stopped or is closed.
     pub(crate) fn check_usable(&self) -> Result<(), StorageError> {
-        match &self.stopped {
+        match &self.stop_error {
             Some(error) => Err(StorageError::Stopped(Arc::clone(error))),
-            None if self.closed => Err(StorageError::Closed),
+            None if self.is_closed => Err(StorageError::Closed),
             None => Ok(()),
         }
     }
@@ -192,19 +197,25 @@ impl State {
     /// Removes operations from the front of the queue, up to `bytes_max` bytes but at least one operation.
     pub(crate) fn dequeue(&mut self, bytes_max: usize) -> VecDeque<Op> {
         let mut bytes = 0;
-        let fits = |op: &Op| {
+        let exceeds_limit = |op: &Op| {
             bytes += if let Op::Record(record) = op { record.size() } else { 0 };
             bytes > bytes_max as u64
         };
-        let count = self.queue.iter().position(fits).unwrap_or(self.queue.len()).max(1).min(self.queue.len());
+        let count = self
+            .queue
+            .iter()
+            .position(exceeds_limit)
+            .unwrap_or(self.queue.len())
+            .max(1)
+            .min(self.queue.len());
         let rest = self.queue.split_off(count);
-        let taken = std::mem::replace(&mut self.queue, rest);
-        for op in &taken {
+        let ops = std::mem::replace(&mut self.queue, rest);
+        for op in &ops {
             if let Op::Record(record) = op {
                 self.queued_bytes = self.queued_bytes.saturating_sub(record.size());
             }
         }
-        taken
+        ops
     }
 
     /// Assigns an append ID to a new entry or received block, and registers its bytes with the cache so that they are
@@ -219,16 +230,17 @@ impl State {
             term: record.id.term,
             len,
             crc: record.body_crc,
-            block: record.block,
+            has_block: record.has_block,
             location: None,
             bytes: Some(record.body.clone()),
             append_id,
         }
     }
 
-    /// Evicts the oldest entries until the cache holds at most `max` bytes. Stops at an entry that is not durable yet.
-    pub(crate) fn evict(&mut self, max: u64) {
-        while self.cache_bytes > max {
+    /// Evicts the oldest entries until the cache holds at most `bytes_max` bytes. Stops at an entry that is not durable
+    /// yet.
+    pub(crate) fn evict(&mut self, bytes_max: u64) {
+        while self.cache_bytes > bytes_max {
             let Some(CachedEntry { group, index, len, append_id }) = self.cache.front() else { break };
             let len = u64::from(*len);
             let group = self.groups.get_mut(group);
@@ -251,13 +263,16 @@ impl State {
         }
     }
 
+    /// Subtracts released records from the live bytes of their segments.
     pub(crate) fn release(&mut self, released: Released) {
-        for old in released {
-            let Some(location) = old.location.or_else(|| self.superseded.remove(&old.append_id)) else {
+        for old_record in released {
+            let Some(location) =
+                old_record.location.or_else(|| self.superseded.remove(&old_record.append_id))
+            else {
                 continue;
             };
             if let Some(segment) = self.segments.get_mut(&location.segment) {
-                segment.live_bytes = segment.live_bytes.saturating_sub(record_size(old.len));
+                segment.live_bytes = segment.live_bytes.saturating_sub(record_size(old_record.len));
             }
         }
     }
@@ -268,20 +283,21 @@ impl State {
         if !record.kind.has_entry() {
             return;
         }
-        let (index, len, from) = (record.id.index, record.len(), record.from);
-        let is_same_append = |slot: &Slot| slot.append_id == record.append_id && slot.location == from;
+        let (index, len, old_location) = (record.id.index, record.len(), record.old_location);
+        let is_same_append =
+            |slot: &Slot| slot.append_id == record.append_id && slot.location == old_location;
         let group = self.groups.get_mut(&record.group);
-        let found = group.and_then(|group| group.find(index, is_same_append));
-        match found {
+        let current_slot = group.and_then(|group| group.find(index, is_same_append));
+        match current_slot {
             Some(slot) => {
                 // The length can change, because a cluster recovery replaces an entry with different bytes.
-                let old = ReleasedRecord { location: from, len: slot.len, append_id: 0 };
+                let old_record = ReleasedRecord { location: old_location, len: slot.len, append_id: 0 };
                 (slot.location, slot.len, slot.crc) = (Some(location), len, record.body_crc);
                 self.add_live_bytes(location, len);
-                self.release(from.map(|_| old).into_iter().collect());
+                self.release(old_location.map(|_| old_record).into_iter().collect());
             }
             // The entry was removed during its relocation. Its old record is still counted, so the new copy is not.
-            None if record.kind == Kind::Relocated || from.is_some() => {}
+            None if record.kind == Kind::Relocated || old_location.is_some() => {}
             None => {
                 self.add_live_bytes(location, len);
                 self.superseded.insert(record.append_id, location);

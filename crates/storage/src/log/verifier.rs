@@ -1,5 +1,5 @@
-//! The background task that slowly rereads all live entries, so that damage is found while other replicas can still
-//! repair it.
+//! The background task that slowly rereads all entries that are still needed, so that damage is found while other
+//! replicas can still repair it. This includes *live blocks*: purged entries that are retained for their payloads.
 
 use super::group::{GroupLog, Slot};
 use super::read::{PendingRead, adjacent_entries};
@@ -19,8 +19,8 @@ const STEP_ENTRIES: usize = 4096;
 const STEP_PAUSE: Duration = Duration::from_millis(250);
 
 /// Runs until the log is closed or stopped.
-pub(super) async fn run(log: Arc<Log>) {
-    let _running = TaskGuard::new(&log);
+pub(super) async fn extents(log: Arc<Log>) {
+    let _guard = TaskGuard::new(&log);
     loop {
         let groups: Vec<GroupId> = log.lock().groups.keys().copied().collect();
         for group in groups {
@@ -55,7 +55,7 @@ impl Log {
     /// Verifies a batch of a group's entries, starting at index `from`, and reports the damaged ones. Returns the index
     /// at which to continue, or `None` at the end of the log.
     pub(crate) async fn verify_step(&self, group: GroupId, from: u64) -> Result<Option<u64>, StorageError> {
-        let (mut wanted, mut bytes, mut next) = (Vec::new(), 0, None);
+        let (mut reads, mut bytes, mut next) = (Vec::new(), 0, None);
         {
             let state = self.lock_if_usable()?;
             let slots = state.groups.get(&group).into_iter().flat_map(|group| group.slots_from(from));
@@ -67,23 +67,23 @@ impl Log {
                 // Cached entries are skipped.
                 if slot.bytes.is_none() && slot.location.is_some() {
                     bytes += u64::from(slot.len);
-                    wanted.push(PendingRead::new(index, slot));
+                    reads.push(PendingRead::new(index, slot));
                 }
             }
         }
-        let mut rest = wanted.as_slice();
+        let mut rest = reads.as_slice();
         while let Some(location) = rest.first().and_then(|first| first.location) {
-            let run = adjacent_entries(rest, location);
-            let (now, later) = rest.split_at(run.len().max(1).min(rest.len()));
-            rest = later;
-            let Some(bodies) = self.read_adjacent(location.segment, &run).await? else { continue };
-            for (wanted, body) in now.iter().zip(bodies) {
-                if let (None, Some(location)) = (body, wanted.location) {
-                    self.report_damage(group, wanted.id.index, location);
+            let extents = adjacent_entries(rest, location);
+            let (batch, remaining) = rest.split_at(extents.len().max(1).min(rest.len()));
+            rest = remaining;
+            let Some(bodies) = self.read_adjacent(location.segment, &extents).await? else { continue };
+            for (read, body) in batch.iter().zip(bodies) {
+                if let (None, Some(location)) = (body, read.location) {
+                    self.report_damage(group, read.id.index, location);
                 }
             }
         }
-        self.counters.verified.fetch_add(bytes, Ordering::Relaxed);
+        self.counters.verified_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(next)
     }
 }
@@ -92,8 +92,9 @@ impl GroupLog {
     /// Returns the live blocks and unpurged entries in order, starting at index `from`. Excludes received blocks that
     /// are not installed.
     fn slots_from(&self, from: u64) -> impl Iterator<Item = (u64, &Slot)> {
-        let first = from.max(self.first());
-        let recent = (first..self.next().unwrap_or(0)).filter_map(|index| Some((index, self.entry(index)?)));
-        self.blocks_from(from).chain(recent)
+        let first = from.max(self.first_index());
+        let unpurged_entries =
+            (first..self.next_index().unwrap_or(0)).filter_map(|index| Some((index, self.entry(index)?)));
+        self.blocks_from(from).chain(unpurged_entries)
     }
 }

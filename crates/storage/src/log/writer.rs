@@ -1,5 +1,8 @@
 //! The writer task, which implements group commit. It takes the queued records of all groups, appends them with one
 //! write and one sync, and then calls the callbacks in order. When a segment is full, it starts the next one.
+//!
+//! The maintenance task pre-fills the same (*active*) segment with zeros; [`Prefill`] keeps the two tasks apart. That
+//! task also *retires* segments that are no longer needed: it deletes their files or keeps them as *spares* for reuse.
 
 use super::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart, put};
 use super::scan::{Scan, ScannedRecord};
@@ -24,7 +27,7 @@ use tokio::time::{Instant, timeout};
 const IDLE_WRITE_AFTER: Duration = Duration::from_secs(1);
 
 /// A write buffer larger than this is freed after the write, so that an idle node uses little memory.
-const BUFFER_BYTES_KEPT: usize = 1 << 20;
+const IDLE_BUFFER_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum number of records (about 2 MiB of memory) that are collected for the index of the active segment. A segment
 /// with more records is scanned from disk when it is sealed.
@@ -36,7 +39,7 @@ pub(crate) struct Tail {
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) end: u64,
     /// The number of writes so far in this segment.
-    pub(crate) write: u32,
+    pub(crate) write_number: u32,
     /// The number and end offset of the previous segment.
     pub(crate) previous: Option<(u64, u64)>,
     pub(crate) group_metadata: BTreeMap<GroupId, GroupMetadata>,
@@ -56,8 +59,8 @@ struct LastHeader {
     header: Header,
     /// The offset of the header in the segment.
     offset: u64,
-    /// The offset of the header in `parts.small()`.
-    at: usize,
+    /// The offset of the header in `parts.inline()`.
+    buffer_offset: usize,
 }
 
 pub(crate) struct Writer {
@@ -72,15 +75,15 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(log: Arc<Log>, tail: Tail) -> Self {
+    pub(crate) fn new_metadata(log: Arc<Log>, tail: Tail) -> Self {
         let ends_with_content = tail.end > 0;
         Self { log, tail, parts: Parts::default(), index_records: None, ends_with_content }
     }
 
     /// Writes until the log is closed and empty, or until the first error.
     pub(crate) async fn run(mut self) {
-        let _running = TaskGuard::new(&self.log);
-        while let Some(mut ops) = self.next().await {
+        let _guard = TaskGuard::new(&self.log);
+        while let Some(mut ops) = self.next_ops().await {
             if let Err(error) = self.commit(&mut ops).await {
                 let error = self.log.fail(error).await;
                 for op in ops {
@@ -93,24 +96,26 @@ impl Writer {
         }
     }
 
-    async fn next(&self) -> Option<VecDeque<Op>> {
+    /// Waits for the next operations to write. Returns `None` if the log has stopped, or is closed and has nothing
+    /// queued.
+    async fn next_ops(&self) -> Option<VecDeque<Op>> {
         loop {
-            let woken = self.log.wake_writer.notified();
+            let wakeup = self.log.wake_writer.notified();
             {
                 let mut state = self.log.lock();
-                if state.stopped.is_some() {
+                if state.stop_error.is_some() {
                     return None;
                 }
                 if !state.is_idle() {
                     return Some(state.dequeue(self.log.options.write_bytes_max));
                 }
-                if state.closed {
+                if state.is_closed {
                     return None;
                 }
             }
             if !self.ends_with_content {
-                woken.await;
-            } else if timeout(IDLE_WRITE_AFTER, woken).await.is_err() {
+                wakeup.await;
+            } else if timeout(IDLE_WRITE_AFTER, wakeup).await.is_err() {
                 self.log.lock().enqueue(Op::Record(QueuedRecord::noop()));
             }
         }
@@ -124,9 +129,9 @@ impl Writer {
                 // Record the failure before any callback reports it, because the process may then exit immediately.
                 Err(error) => Err(self.log.fail(error).await),
             };
-            let failed = result.as_ref().err().map(ToString::to_string);
+            let error_text = result.as_ref().err().map(ToString::to_string);
             for done in write.callbacks {
-                done(failed.clone().map_or(Ok(()), |error| Err(std_io::Error::other(error))));
+                done(error_text.clone().map_or(Ok(()), |error| Err(std_io::Error::other(error))));
             }
             result?;
             if matches!(ops.front(), Some(Op::Record(_))) {
@@ -143,12 +148,12 @@ impl Writer {
             match op {
                 Op::Callback(done) => write.callbacks.push(done),
                 Op::Record(record) => {
-                    let used = self.tail.end + self.parts.len() as u64;
-                    if used > 0 && used + record.size() > self.log.options.segment_bytes {
+                    let used_bytes = self.tail.end + self.parts.len() as u64;
+                    if used_bytes > 0 && used_bytes + record.size() > self.log.options.segment_bytes {
                         ops.push_front(Op::Record(record));
                         break;
                     }
-                    if used == 0 {
+                    if used_bytes == 0 {
                         self.begin_segment(&mut write);
                     }
                     self.put(&mut write, &record);
@@ -167,10 +172,10 @@ impl Writer {
     /// for that metadata.
     fn begin_segment(&mut self, write: &mut Write) {
         let start = SegmentStart { previous: self.tail.previous }.encode();
-        let none = LogId::default();
-        self.put(write, &QueuedRecord::new(Kind::Header, GroupId::SYSTEM, none, start.into()));
+        let no_id = LogId::default();
+        self.put(write, &QueuedRecord::new(Kind::Header, GroupId::SYSTEM, no_id, start.into()));
         for (group, metadata) in self.tail.group_metadata.clone() {
-            self.put(write, &QueuedRecord::new(Kind::State, group, none, metadata.encode().into()));
+            self.put(write, &QueuedRecord::new(Kind::State, group, no_id, metadata.encode().into()));
         }
     }
 
@@ -179,29 +184,29 @@ impl Writer {
             kind: record.kind,
             group: record.group,
             id: record.id,
-            block: record.block,
+            has_block: record.has_block,
             len: record.len(),
             body_crc: record.body_crc,
-            write: self.tail.write + 1,
-            last_of_write: false,
+            write_number: self.tail.write_number + 1,
+            ends_write: false,
         };
         let offset = self.tail.end + self.parts.len() as u64;
-        let at = put(&mut self.parts, self.tail.segment, self.tail.end, &header, &record.body);
-        write.last = Some(LastHeader { header, offset, at });
+        let buffer_offset = put(&mut self.parts, self.tail.segment, self.tail.end, &header, &record.body);
+        write.last = Some(LastHeader { header, offset, buffer_offset });
         if self.index_records.as_ref().is_some_and(|index_records| index_records.len() >= INDEX_RECORDS_MAX) {
             self.index_records = None;
         }
         if let Some(index_records) = &mut self.index_records {
             let body = if header.kind.has_entry() { Bytes::new() } else { record.body.clone() };
-            index_records.push(ScannedRecord { header, offset, body, damaged: false });
+            index_records.push(ScannedRecord { header, offset, body, is_damaged: false });
         }
     }
 
     /// Flags the last record of the write, so that a scan can tell a torn write from damage.
     fn end_write(&mut self, write: &Write) {
-        let Some(LastHeader { header, offset, at }) = write.last else { return };
-        let header = Header { last_of_write: true, ..header };
-        if let Some(header_bytes) = self.parts.inline().get_mut(at..at + HEADER_LEN) {
+        let Some(LastHeader { header, offset, buffer_offset }) = write.last else { return };
+        let header = Header { ends_write: true, ..header };
+        if let Some(header_bytes) = self.parts.inline().get_mut(buffer_offset..buffer_offset + HEADER_LEN) {
             header_bytes.copy_from_slice(&header.encode(self.tail.segment, offset));
         }
         if let Some(index_records) =
@@ -219,33 +224,34 @@ impl Writer {
         let end = self.tail.end + bytes;
         self.reserve(end).await;
         let (parts, buffer) = std::mem::take(&mut self.parts).into_parts();
-        let began = Instant::now();
-        self.log.counters.begin_sync(began);
-        let mut wrote = if simulation::bug_enabled("skip the fsync") {
+        let start_time = Instant::now();
+        self.log.counters.begin_sync(start_time);
+        let mut result = if simulation::bug_enabled("skip the fsync") {
             self.tail.file.write_at(self.tail.end, parts.concat().into()).await
         } else {
             self.tail.file.commit_at(self.tail.end, parts).await
         };
-        if wrote.is_err() && simulation::bug_enabled("continue after a failed fsync") {
-            wrote = self.tail.file.sync().await;
+        if result.is_err() && simulation::bug_enabled("continue after a failed fsync") {
+            result = self.tail.file.sync().await;
         }
-        wrote.map_err(io("writing", &self.tail.segment.path()))?;
-        self.log.counters.finish_sync(began.elapsed(), bytes);
+        result.map_err(io("writing", &self.tail.segment.path()))?;
+        self.log.counters.finish_sync(start_time.elapsed(), bytes);
         self.tail.end = end;
-        self.tail.write += 1;
+        self.tail.write_number += 1;
         self.ends_with_content = write.records.iter().any(|(record, _)| record.kind != Kind::Noop);
-        self.complete(write, bytes);
-        self.parts = Parts::reuse(buffer, BUFFER_BYTES_KEPT);
+        self.mark_durable(write, bytes);
+        self.parts = Parts::reuse(buffer, IDLE_BUFFER_BYTES_MAX);
         Ok(())
     }
 
     /// Reserves the segment up to `end` for records. Waits while the maintenance task is writing zeros to that range.
     async fn reserve(&self, end: u64) {
         loop {
-            let zeroed = self.log.zeroed.notified();
+            let zeroed = self.log.prefill_done.notified();
             {
                 let mut state = self.log.lock();
-                if !state.prefill.in_progress || end <= state.prefill.upto || state.stopped.is_some() {
+                if !state.prefill.in_progress || end <= state.prefill.filled_to || state.stop_error.is_some()
+                {
                     state.prefill.writing_to = end;
                     return;
                 }
@@ -254,32 +260,33 @@ impl Writer {
         }
     }
 
-    fn complete(&self, write: &mut Write, bytes: u64) {
+    /// Updates the log's state after `write` has become durable, and wakes the maintenance task if it may have work.
+    fn mark_durable(&self, write: &mut Write, bytes: u64) {
         // The first write of a segment allows the previous segment to be retired.
-        let mut released = self.tail.write == 1;
+        let mut may_free_space = self.tail.write_number == 1;
         let mut state = self.log.lock();
         if let Some(segment) = state.segments.get_mut(&self.tail.segment.number) {
             segment.end = self.tail.end;
         }
         if !state.prefill.in_progress {
-            state.prefill.upto = state.prefill.upto.max(self.tail.end);
+            state.prefill.filled_to = state.prefill.filled_to.max(self.tail.end);
         }
         for (record, location) in &mut write.records {
-            released |= !record.released.is_empty() || record.from.is_some();
+            may_free_space |= !record.released.is_empty() || record.old_location.is_some();
             if record.kind == Kind::Relocated {
-                self.log.counters.relocated.fetch_add(record.size(), Ordering::Relaxed);
+                self.log.counters.relocated_bytes.fetch_add(record.size(), Ordering::Relaxed);
             }
             state.mark_durable(record, *location);
         }
         state.evict(self.log.options.cache_bytes);
-        let large = bytes >= self.log.options.large_write_bytes();
-        state.prefill.last_write_large = large;
-        let ahead = state.prefill.upto.saturating_sub(self.tail.end);
-        let low = !large
-            && ahead < self.log.options.zero_ahead_bytes / 2
-            && state.prefill.upto < self.log.options.segment_bytes;
+        let is_large = bytes >= self.log.options.large_write_bytes();
+        state.prefill.last_write_large = is_large;
+        let ahead_bytes = state.prefill.filled_to.saturating_sub(self.tail.end);
+        let needs_prefill = !is_large
+            && ahead_bytes < self.log.options.zero_ahead_bytes / 2
+            && state.prefill.filled_to < self.log.options.segment_bytes;
         drop(state);
-        if released || low {
+        if may_free_space || needs_prefill {
             self.log.wake_maintenance();
         }
     }
@@ -298,24 +305,24 @@ impl Writer {
             }
             None => self.log.disk.open(&path, true).await.map_err(io("creating", &path))?,
         };
-        let upto = file.size().await.map_err(io("measuring", &path))?;
+        let file_len = file.size().await.map_err(io("measuring", &path))?;
         self.log.disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
         let mut state = self.log.lock();
         if let Some(segment) = state.segments.get_mut(&self.tail.segment.number) {
-            segment.sealed = true;
+            segment.is_sealed = true;
             let index_records = self.index_records.take();
             segment.pending_index =
-                index_records.map(|records| Scan::of_sealed(records, self.tail.end, self.tail.write));
+                index_records.map(|records| Scan::of_sealed(records, self.tail.end, self.tail.write_number));
         }
         state.segments.insert(next.number, Segment::new(next, Arc::clone(&file)));
         let last_write_large = state.prefill.last_write_large;
-        state.prefill = Prefill { upto, in_progress: false, writing_to: 0, last_write_large };
+        state.prefill = Prefill { filled_to: file_len, in_progress: false, writing_to: 0, last_write_large };
         drop(state);
         self.tail.previous = Some((self.tail.segment.number, self.tail.end));
         self.tail.segment = next;
         self.tail.file = file;
         self.tail.end = 0;
-        self.tail.write = 0;
+        self.tail.write_number = 0;
         self.index_records = Some(Vec::new());
         self.log.wake_maintenance();
         Ok(())
@@ -340,9 +347,9 @@ fn update_metadata(
     }
     let metadata = group_metadata.entry(record.group).or_default();
     match (&record.metadata, record.kind) {
-        (Some(new), kind) => {
-            let installed = if kind == Kind::Install { Some(location) } else { metadata.installed };
-            *metadata = GroupMetadata { vote: metadata.vote.take(), installed, ..new.clone() };
+        (Some(new_metadata), kind) => {
+            let last_install = if kind == Kind::Install { Some(location) } else { metadata.last_install };
+            *metadata = GroupMetadata { vote: metadata.vote.take(), last_install, ..new_metadata.clone() };
         }
         (None, Kind::Entry) => metadata.last = Some(record.id),
         (None, Kind::Vote) => metadata.vote = Some(record.body.to_vec()),

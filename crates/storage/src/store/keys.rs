@@ -21,7 +21,7 @@ pub(crate) enum Key {
     Complete,
     /// The checkpoint metadata of a group: its last applied entry and its generation.
     Applied(GroupId),
-    /// Records that the block of the entry with this index is live.
+    /// Records that the block (the message payloads) of the entry with this index is still needed.
     LiveBlock(GroupId, u64),
     /// Records that the group is being removed.
     Removed(GroupId),
@@ -89,11 +89,11 @@ pub(crate) fn row_key(group: GroupId, generation: u64, row: &[u8], part: u16) ->
 
 /// The inverse of [`row_key`]: returns the row key and the part number.
 pub(crate) fn parse_row_key(group: GroupId, generation: u64, key: &[u8]) -> Option<(Vec<u8>, u16)> {
-    let inside = key.strip_prefix(Key::Rows(group, generation).encode().as_slice())?;
-    let (inside, part) = inside.split_last_chunk::<2>()?;
-    let inside = inside.strip_suffix(&[0, 0])?;
-    let mut row = Vec::with_capacity(inside.len());
-    let mut bytes = inside.iter();
+    let escaped = key.strip_prefix(Key::Rows(group, generation).encode().as_slice())?;
+    let (escaped, part) = escaped.split_last_chunk::<2>()?;
+    let escaped = escaped.strip_suffix(&[0, 0])?;
+    let mut row = Vec::with_capacity(escaped.len());
+    let mut bytes = escaped.iter();
     while let Some(byte) = bytes.next() {
         row.push(*byte);
         if *byte == 0 && bytes.next() != Some(&u8::MAX) {

@@ -1,7 +1,7 @@
 //! An ordered map on top of a sled tree that packs adjacent rows into one sled value, called a *page*.
 //!
-//! For every changed value, however small, sled copies the node that holds it and occasionally rewrites that node. For
-//! a row of 100 bytes this costs 20 µs of CPU time and a kilobyte of writes. The rows of a page share that cost.
+//! For every changed value, however small, sled copies the tree node that holds it and occasionally rewrites that node.
+//! For a row of 100 bytes this costs 20 µs of CPU time and a kilobyte of writes. The rows of a page share that cost.
 
 use super::{Change, Pair, StoreError, broken};
 use crate::envelope::{Encoder, Malformed, unseal};
@@ -52,7 +52,7 @@ impl Pages {
             Ok(rows) => rows.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(error)],
         });
-        rows.skip_while(move |row| row.as_ref().is_ok_and(|(at, _)| at.as_slice() < key))
+        rows.skip_while(move |row| row.as_ref().is_ok_and(|(row_key, _)| row_key.as_slice() < key))
     }
 
     /// Applies the changes atomically, without syncing. The last change of a key wins. Returns the number of pages
@@ -62,17 +62,17 @@ impl Pages {
         let mut batch = Batch::default();
         while let Some((key, _)) = changes.peek() {
             let (name, mut page) = self.page_of(key)?;
-            let mut changed = false;
+            let mut has_changed = false;
             while let Some((key, value)) = changes.next_if(|(key, _)| name_up_to(key) <= name) {
                 if page.get(&key) != value.as_ref() {
-                    changed = true;
+                    has_changed = true;
                     match value {
                         Some(value) => drop(page.insert(key, value)),
                         None => drop(page.remove(&key)),
                     }
                 }
             }
-            if changed {
+            if has_changed {
                 batch.put(name, &page);
             }
         }
@@ -103,14 +103,17 @@ impl Batch {
         }
         let bytes_of = |(key, value): (&Vec<u8>, &Vec<u8>)| key.len() + value.len();
         let bytes: usize = page.iter().map(bytes_of).sum();
-        let each = bytes.div_ceil(bytes.div_ceil(PAGE_BYTES).max(1));
+        let target_bytes = bytes.div_ceil(bytes.div_ceil(PAGE_BYTES).max(1));
         let mut rows = page.iter().peekable();
         while rows.peek().is_some() {
-            let (mut part, mut filled) = (Vec::new(), 0);
+            let (mut part, mut filled_bytes) = (Vec::new(), 0);
             // A large row gets its own page. Otherwise it would be rewritten whenever a neighbour changes.
-            let fits = |row, filled| filled == 0 || (filled < each && filled + bytes_of(row) <= PAGE_BYTES);
-            while let Some(row) = rows.next_if(|row| fits(*row, filled)) {
-                filled += bytes_of(row);
+            let fits = |row, filled_bytes| {
+                filled_bytes == 0
+                    || (filled_bytes < target_bytes && filled_bytes + bytes_of(row) <= PAGE_BYTES)
+            };
+            while let Some(row) = rows.next_if(|row| fits(*row, filled_bytes)) {
+                filled_bytes += bytes_of(row);
                 part.push(row);
             }
             let name = match part.last() {
@@ -133,23 +136,23 @@ fn rows_of(page: &[u8]) -> Result<Page, StoreError> {
 
 /// Encodes a page. Each key is stored without the prefix that it shares with the previous key.
 pub(crate) fn encode<'a>(rows: impl IntoIterator<Item = (&'a Vec<u8>, &'a Vec<u8>)>) -> Vec<u8> {
-    let (mut page, mut before) = (Encoder::new(VERSION), &[][..]);
+    let (mut page, mut previous_key) = (Encoder::new(VERSION), &[][..]);
     for (key, value) in rows {
-        let shared = before.iter().zip(key).take_while(|(one, other)| one == other).count();
-        page = page.u32(u32::try_from(shared).unwrap_or_default()).bytes(&key[shared..]).bytes(value);
-        before = key;
+        let prefix_len = previous_key.iter().zip(key).take_while(|(one, other)| one == other).count();
+        page = page.u32(u32::try_from(prefix_len).unwrap_or_default()).bytes(&key[prefix_len..]).bytes(value);
+        previous_key = key;
     }
     page.seal()
 }
 
 pub(crate) fn decode(page: &[u8]) -> Result<Page, Malformed> {
     let mut fields = unseal(page, VERSION)?;
-    let (mut rows, mut before) = (Page::new(), Vec::new());
+    let (mut rows, mut previous_key) = (Page::new(), Vec::new());
     while !fields.is_empty() {
-        let shared = before.get(..fields.u32()? as usize).ok_or(Malformed::Field)?;
-        let key = [shared, fields.bytes()?].concat();
+        let prefix = previous_key.get(..fields.u32()? as usize).ok_or(Malformed::Field)?;
+        let key = [prefix, fields.bytes()?].concat();
         rows.insert(key.clone(), fields.bytes()?.to_vec());
-        before = key;
+        previous_key = key;
     }
     Ok(rows)
 }

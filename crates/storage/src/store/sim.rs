@@ -22,12 +22,14 @@ struct State {
     in_flight: BTreeMap<u64, Vec<Change>>,
     next_batch: u64,
     rng: Rng,
+    /// Incremented by each crash or wipe. Mounts from an earlier epoch are invalid.
     epoch: u64,
-    broken: bool,
+    is_broken: bool,
+    /// Number of batches that succeed before one fails.
     applies_left: Option<u64>,
     latency_max: Duration,
     /// Number of stores that were moved aside and have not been deleted.
-    aside: usize,
+    aside_count: usize,
     times_set_aside: u64,
 }
 
@@ -41,10 +43,10 @@ impl SimStore {
             next_batch: 0,
             rng: Rng::new(seed),
             epoch: 0,
-            broken: false,
+            is_broken: false,
             applies_left: None,
             latency_max: Duration::ZERO,
-            aside: 0,
+            aside_count: 0,
             times_set_aside: 0,
         };
         Self { state: Arc::new(Mutex::new(state)) }
@@ -78,23 +80,23 @@ impl SimStore {
         let mut state = self.lock();
         state.rows.clear();
         state.in_flight.clear();
-        state.broken = false;
-        state.aside = 0;
+        state.is_broken = false;
+        state.aside_count = 0;
         state.epoch += 1;
         state.applies_left = None;
     }
 
     /// Damages the store: every open, read and write fails until the store is moved aside.
     pub fn damage(&self) {
-        self.lock().broken = true;
+        self.lock().is_broken = true;
     }
 
     /// Flips a bit in the first non-empty value whose key starts with `prefix`. Returns false if there is no such
     /// value.
     pub fn flip_bit(&self, prefix: &[u8]) -> bool {
         let mut state = self.lock();
-        let found = state.rows.iter_mut().find(|(key, value)| key.starts_with(prefix) && !value.is_empty());
-        found.and_then(|(_, value)| value.first_mut()).map(|byte| *byte ^= 1).is_some()
+        let row = state.rows.iter_mut().find(|(key, value)| key.starts_with(prefix) && !value.is_empty());
+        row.and_then(|(_, value)| value.first_mut()).map(|byte| *byte ^= 1).is_some()
     }
 
     /// Lets `applies` more batches succeed and fails the next one, as a full disk would. The store is damaged from then
@@ -133,13 +135,17 @@ impl State {
         if epoch != self.epoch {
             return Err(StoreError::Closed);
         }
-        if self.broken { Err(StoreError::Broken { reason: "simulated damage".to_owned() }) } else { Ok(()) }
+        if self.is_broken {
+            Err(StoreError::Broken { reason: "simulated damage".to_owned() })
+        } else {
+            Ok(())
+        }
     }
 
-    fn begin(&mut self, changes: Vec<Change>) -> Result<u64, StoreError> {
+    fn begin_batch(&mut self, changes: Vec<Change>) -> Result<u64, StoreError> {
         match &mut self.applies_left {
             Some(0) => {
-                self.broken = true;
+                self.is_broken = true;
                 return Err(StoreError::Broken { reason: "simulated failure".to_owned() });
             }
             Some(left) => *left -= 1,
@@ -183,15 +189,19 @@ impl Mount {
 }
 
 /// A store that was opened through a mount.
-struct Opened {
+struct OpenedStore {
     mount: Mount,
-    closed: AtomicBool,
+    is_closed: AtomicBool,
 }
 
-impl Opened {
+impl OpenedStore {
     /// Rejects a call that is made after the store was closed. As in production, earlier calls still complete.
     fn if_open<T: Send + 'static>(&self, call: StoreFuture<T>) -> StoreFuture<T> {
-        if self.closed.load(Ordering::Relaxed) { Box::pin(async { Err(StoreError::Closed) }) } else { call }
+        if self.is_closed.load(Ordering::Relaxed) {
+            Box::pin(async { Err(StoreError::Closed) })
+        } else {
+            call
+        }
     }
 
     fn call<T: Send + 'static>(
@@ -202,25 +212,25 @@ impl Opened {
     }
 }
 
-impl Store for Opened {
+impl Store for OpenedStore {
     fn get(&self, key: Vec<u8>) -> StoreFuture<Option<Vec<u8>>> {
         self.call(move |state| Ok(state.rows.get(&key).cloned()))
     }
 
     fn scan(&self, from: Vec<u8>, to: Vec<u8>, bytes_max: usize) -> StoreFuture<Vec<Pair>> {
         self.call(move |state| {
-            let (mut found, mut bytes) = (Vec::new(), 0);
+            let (mut rows, mut bytes) = (Vec::new(), 0);
             if from >= to {
-                return Ok(found);
+                return Ok(rows);
             }
             for (key, value) in state.rows.range(from..to) {
                 bytes += key.len() + value.len();
-                if bytes > bytes_max && !found.is_empty() {
+                if bytes > bytes_max && !rows.is_empty() {
                     break;
                 }
-                found.push((key.clone(), value.clone()));
+                rows.push((key.clone(), value.clone()));
             }
-            Ok(found)
+            Ok(rows)
         })
     }
 
@@ -228,7 +238,7 @@ impl Store for Opened {
         let mount = self.mount.clone();
         self.if_open(Box::pin(async move {
             check_sizes(&changes)?;
-            let batch = mount.call(move |state| state.begin(changes)).await?;
+            let batch = mount.call(move |state| state.begin_batch(changes)).await?;
             mount.pause().await;
             let finish = move |state: &mut State| {
                 let changes = state.in_flight.remove(&batch).unwrap_or_default();
@@ -244,14 +254,14 @@ impl Store for Opened {
     }
 
     fn close(&self) -> StoreFuture<()> {
-        self.closed.store(true, Ordering::Relaxed);
+        self.is_closed.store(true, Ordering::Relaxed);
         Box::pin(async { Ok(()) })
     }
 }
 
 impl OpenStore for Mount {
     fn open(&self) -> StoreFuture<Arc<dyn Store>> {
-        let opened = Opened { mount: self.clone(), closed: AtomicBool::new(false) };
+        let opened = OpenedStore { mount: self.clone(), is_closed: AtomicBool::new(false) };
         self.call(|_| Ok(Arc::new(opened) as Arc<dyn Store>))
     }
 
@@ -265,21 +275,21 @@ impl OpenStore for Mount {
             }
             state.rows.clear();
             state.in_flight.clear();
-            state.broken = false;
+            state.is_broken = false;
             state.applies_left = None;
-            state.aside += 1;
+            state.aside_count += 1;
             state.times_set_aside += 1;
             Ok(())
         })
     }
 
     fn count_aside(&self) -> StoreFuture<usize> {
-        let count = self.store.lock().aside;
+        let count = self.store.lock().aside_count;
         Box::pin(async move { Ok(count) })
     }
 
     fn remove_aside(&self) -> StoreFuture<()> {
-        self.store.lock().aside = 0;
+        self.store.lock().aside_count = 0;
         Box::pin(async { Ok(()) })
     }
 }

@@ -120,7 +120,7 @@ async fn the_newest_snapshot_is_kept(host: Host) {
     let storage = host.restart(storage, &small_options()).await;
     let found = storage.group(GROUP).snapshot().await.unwrap().unwrap();
     assert_eq!((found.last, found.meta, found.rows), (id(1, 6), vec![5], vec![row("a", "6")]));
-    assert_eq!(found.live, [0, 1, 2, 3, 4, 5, 6]);
+    assert_eq!(found.live_blocks, [0, 1, 2, 3, 4, 5, 6]);
 }
 
 async fn an_installed_snapshot_replaces_everything(host: Host) {

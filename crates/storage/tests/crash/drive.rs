@@ -19,7 +19,7 @@ pub(crate) async fn observe(group: &GroupStorage, context: &str) -> (LogState, R
     for record in crate::support::read_all(group).await {
         let LogId { term, index } = record.id;
         assert_eq!(record.bytes, body(term, index, record.bytes.len()), "{context}: entry {index}");
-        state.entries.insert(index, (term, record.bytes.len(), record.block));
+        state.entries.insert(index, (term, record.bytes.len(), record.has_block));
     }
     let recovered = group.recovered().await.unwrap();
     let rows = recovered.rows.into_iter().map(|row| (row.key, row.value)).collect();
@@ -55,11 +55,11 @@ impl Driver {
                 let index = state.last.map_or(0, |last| last.index + 1);
                 let (term, len) = (model.term, usize::try_from(30 + rng.below(1500)).unwrap());
                 let record = if is_block(index) { block(term, index, len) } else { entry(term, index, len) };
-                if record.block {
+                if record.has_block {
                     model.live_blocks.insert(index, (term, len));
                     model.dropping.remove(&index);
                 }
-                state.entries.insert(index, (term, len, record.block));
+                state.entries.insert(index, (term, len, record.has_block));
                 state.last = Some(record.id);
                 records.push(record);
                 step = model.step(state);

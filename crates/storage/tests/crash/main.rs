@@ -60,7 +60,7 @@ async fn crash_repeatedly(seed: u64, options: &StorageOptions) {
             disk.cut_power_after(rng.below(300));
         }
         for _ in 0..rng.below(1500) {
-            if driver.is_finished() || disk.is_cut() {
+            if driver.is_finished() || disk.is_power_cut() {
                 break;
             }
             tokio::task::yield_now().await;

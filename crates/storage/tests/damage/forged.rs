@@ -39,7 +39,7 @@ async fn payload_in_reused_segment_is_not_mistaken_for_a_record() {
     let mut storage = host.start(&small_options()).await;
     append(&storage.group(GROUP), (0..20).map(|index| entry(1, index, 400)).collect()).await.unwrap();
     let bytes = forged(storage.stats().log_bytes + 48, 4800);
-    append(&storage.group(GROUP), vec![Record { id: id(1, 20), block: false, bytes }]).await.unwrap();
+    append(&storage.group(GROUP), vec![Record { id: id(1, 20), has_block: false, bytes }]).await.unwrap();
     let (mut next, mut reused) = (21, 0);
     for _ in 0..40 {
         let group = storage.group(GROUP);

@@ -73,11 +73,11 @@ pub(crate) fn id(term: u64, index: u64) -> LogId {
 
 /// Creates an entry whose bytes are derived from its term and index.
 pub(crate) fn entry(term: u64, index: u64, len: usize) -> Record {
-    Record { id: id(term, index), block: false, bytes: body(term, index, len) }
+    Record { id: id(term, index), has_block: false, bytes: body(term, index, len) }
 }
 
 pub(crate) fn block(term: u64, index: u64, len: usize) -> Record {
-    Record { block: true, ..entry(term, index, len) }
+    Record { has_block: true, ..entry(term, index, len) }
 }
 
 pub(crate) fn body(term: u64, index: u64, len: usize) -> Bytes {

@@ -64,12 +64,12 @@ fn build_config(settings: &ClientFiles, contents: &Contents) -> Result<Loaded<Cl
         .with_root_certificates(files::authorities(contents, &settings.ca)?);
     let (mut config, expiry) = match &settings.identity {
         None => (builder.with_no_client_auth(), None),
-        Some(own) => {
-            let certificates = files::certificates(contents, &own.cert)?;
+        Some(identity) => {
+            let certificates = files::certificates(contents, &identity.cert)?;
             let expiry = files::expiry(&certificates);
             let config = builder
-                .with_client_auth_cert(certificates, files::key(contents, &own.key)?)
-                .map_err(|error| unusable(&own.cert, error))?;
+                .with_client_auth_cert(certificates, files::key(contents, &identity.key)?)
+                .map_err(|error| unusable(&identity.cert, error))?;
             (config, expiry)
         }
     };

@@ -25,7 +25,7 @@ fn fuzz_certificate() {
     run!(|source, seen| {
         let mut der = CERTIFICATE.0.clone();
         let names = CertifiedNames::from_der(&CertificateDer::from(der.clone())).unwrap();
-        assert_eq!((names.common_name.as_deref(), names.alternative.len()), (Some("shop"), 4));
+        assert_eq!((names.common_name.as_deref(), names.alt_names.len()), (Some("shop"), 4));
         seen.count_valid();
         source.damage(&mut der);
         let damaged = CertificateDer::from(der);

@@ -11,7 +11,7 @@ pub struct CertifiedNames {
     /// The common name of the certificate's subject.
     pub common_name: Option<String>,
     /// The subject alternative names, in certificate order: DNS names, email addresses, URIs and IP addresses.
-    pub alternative: Vec<String>,
+    pub alt_names: Vec<String>,
 }
 
 impl CertifiedNames {
@@ -20,29 +20,29 @@ impl CertifiedNames {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let common_name = certificate.subject().iter_common_name().next();
         let common_name = common_name.and_then(|name| name.as_str().ok()).map(str::to_owned);
-        let mut alternative = Vec::new();
+        let mut alt_names = Vec::new();
         if let Ok(Some(extension)) = certificate.subject_alternative_name() {
-            alternative.extend(extension.value.general_names.iter().filter_map(name_to_string));
+            alt_names.extend(extension.value.general_names.iter().filter_map(name_to_string));
         }
-        Some(Self { common_name, alternative })
+        Some(Self { common_name, alt_names })
     }
 
     /// All names, starting with the common name.
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        self.common_name.iter().chain(&self.alternative).map(String::as_str)
+        self.common_name.iter().chain(&self.alt_names).map(String::as_str)
     }
 
     /// Whether any name matches one of the patterns. A leading `*` label matches exactly one label.
     #[must_use]
-    pub fn matches_any(&self, wanted: &[String]) -> bool {
-        self.all().any(|name| wanted.iter().any(|wanted| matches_pattern(name, wanted)))
+    pub fn matches_any(&self, patterns: &[String]) -> bool {
+        self.all().any(|name| patterns.iter().any(|pattern| matches_pattern(name, pattern)))
     }
 }
 
-fn matches_pattern(name: &str, wanted: &str) -> bool {
-    match (wanted.strip_prefix("*."), name.split_once('.')) {
-        (Some(wanted), Some((first, rest))) => !first.is_empty() && rest.eq_ignore_ascii_case(wanted),
-        _ => name.eq_ignore_ascii_case(wanted),
+fn matches_pattern(name: &str, pattern: &str) -> bool {
+    match (pattern.strip_prefix("*."), name.split_once('.')) {
+        (Some(domain), Some((first, rest))) => !first.is_empty() && rest.eq_ignore_ascii_case(domain),
+        _ => name.eq_ignore_ascii_case(pattern),
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
     fn wildcard_matches_exactly_one_label() {
         let names = CertifiedNames {
             common_name: Some("shop".to_owned()),
-            alternative: vec!["n1.quorate.internal".to_owned(), "10.0.0.1".to_owned()],
+            alt_names: vec!["n1.quorate.internal".to_owned(), "10.0.0.1".to_owned()],
         };
         for wanted in ["shop", "N1.quorate.internal", "*.quorate.internal", "10.0.0.1"] {
             assert!(names.matches_any(&[wanted.to_owned()]), "{wanted}");

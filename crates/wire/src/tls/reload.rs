@@ -24,7 +24,7 @@ pub(super) struct Reloader<T> {
     build: BuildFn<T>,
     loaded: RwLock<Loaded<T>>,
     /// The contents that were last read, valid or not, so that invalid files are logged only once.
-    seen: Mutex<Contents>,
+    last_contents: Mutex<Contents>,
 }
 
 impl<T: Send + Sync + 'static> Reloader<T> {
@@ -35,7 +35,12 @@ impl<T: Send + Sync + 'static> Reloader<T> {
     ) -> Result<Self, TlsError> {
         let contents = read(&paths)?;
         let loaded = build(&contents)?;
-        Ok(Self { paths, build: Box::new(build), loaded: RwLock::new(loaded), seen: Mutex::new(contents) })
+        Ok(Self {
+            paths,
+            build: Box::new(build),
+            loaded: RwLock::new(loaded),
+            last_contents: Mutex::new(contents),
+        })
     }
 
     pub(super) fn current(&self) -> Arc<T> {
@@ -53,12 +58,12 @@ impl<T: Send + Sync + 'static> Reloader<T> {
             // The file is often just being replaced. If not, the old certificate stays in use until it expires.
             Err(error) => return tracing::warn!(%error, "cannot check the certificate files for changes"),
         };
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if *seen == contents {
+        let mut last_contents = self.last_contents.lock().unwrap_or_else(PoisonError::into_inner);
+        if *last_contents == contents {
             return;
         }
         let loaded = (self.build)(&contents);
-        *seen = contents;
+        *last_contents = contents;
         match loaded {
             Ok(loaded) => {
                 tracing::info!(paths = ?self.paths, expiry = loaded.expiry, "reloaded the certificates");

@@ -21,12 +21,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The delay before the next node is tried after a failed connection attempt.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
+/// Maximum number of unacked deliveries.
 const CREDIT: u32 = 1_000;
 
 /// The sequence numbers that a consumer has received, and counts of anomalies.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryTracker {
     delivered: BTreeSet<u64>,
+    /// This and the following counts are described in [`super::FailoverResult`].
     pub(super) duplicates: u64,
     pub(super) after_ack: Option<u64>,
     pub(super) redelivered: u64,
@@ -39,7 +41,7 @@ impl DeliveryTracker {
         (0..published).filter(|number| !self.delivered.contains(number)).count() as u64
     }
 
-    /// Records a delivery and returns its sequence number. The flag is true if the broker marked it as a redelivery.
+    /// Records a delivery and returns its sequence number. `is_redelivery` is the broker's own flag.
     fn record(&mut self, payload: &[u8], is_redelivery: bool) -> Result<u64> {
         let number = payload.first_chunk().map(|number| u64::from_le_bytes(*number));
         let number = number.context("received a message that this benchmark did not publish")?;
@@ -56,8 +58,9 @@ impl DeliveryTracker {
 
     /// Whether the consumer can stop: publishing has finished, and either all messages have arrived or the last
     /// delivery was so long ago that the rest count as lost.
-    fn is_finished(&self, expected: Option<u64>, last_delivery: Instant) -> bool {
-        expected.is_some_and(|published| self.missing(published) == 0 || last_delivery.elapsed() > LOST_AFTER)
+    fn is_finished(&self, published_total: Option<u64>, last_delivery: Instant) -> bool {
+        published_total
+            .is_some_and(|published| self.missing(published) == 0 || last_delivery.elapsed() > LOST_AFTER)
     }
 }
 
@@ -65,7 +68,7 @@ impl DeliveryTracker {
 pub(super) async fn consume_quorate(
     client: Client,
     subscription: String,
-    expected: watch::Receiver<Option<u64>>,
+    published_total: watch::Receiver<Option<u64>>,
 ) -> Result<DeliveryTracker> {
     let mut consumer = client
         .consume(&subscription, ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() })
@@ -76,7 +79,7 @@ pub(super) async fn consume_quorate(
         let delivery = match timeout(QUIET_PERIOD, consumer.next()).await {
             Ok(Some(delivery)) => delivery?,
             Ok(None) => break,
-            Err(_) if tracker.is_finished(*expected.borrow(), last_delivery) => break,
+            Err(_) if tracker.is_finished(*published_total.borrow(), last_delivery) => break,
             Err(_) => continue,
         };
         last_delivery = Instant::now();
@@ -94,15 +97,15 @@ pub(super) async fn consume_quorate(
     Ok(tracker)
 }
 
-/// Consumes from any broker. Switches to the next node when the current one fails or stops delivering.
+/// Consumes from a third-party broker. Switches to the next node when the current one fails or stops delivering.
 pub(super) async fn consume_peer<T: Target + 'static>(
     target: Arc<T>,
     subscription: String,
-    expected: watch::Receiver<Option<u64>>,
+    published_total: watch::Receiver<Option<u64>>,
 ) -> Result<DeliveryTracker> {
     let (mut tracker, mut last_delivery) = (DeliveryTracker::default(), Instant::now());
     for node in (0..3).cycle() {
-        if tracker.is_finished(*expected.borrow(), last_delivery) {
+        if tracker.is_finished(*published_total.borrow(), last_delivery) {
             break;
         }
         // Use a long timeout: if the broker creates the consumer after the client has left, that consumer holds
@@ -120,7 +123,7 @@ pub(super) async fn consume_peer<T: Target + 'static>(
                     (last_delivery, idle_since) = (Instant::now(), Instant::now());
                 }
                 Ok(_) => break,
-                Err(_) if tracker.is_finished(*expected.borrow(), last_delivery) => break,
+                Err(_) if tracker.is_finished(*published_total.borrow(), last_delivery) => break,
                 Err(_) => {}
             }
         }

@@ -1,5 +1,7 @@
 //! The failover benchmark: kills or pauses the leader under a steady load and measures the time until confirms resume.
 //! It also counts messages that are lost, stored twice, redelivered after their ack, or reordered.
+//!
+//! A *peer* is a third-party broker: NATS JetStream or RabbitMQ.
 
 mod consume;
 mod publish;
@@ -107,9 +109,9 @@ pub(crate) async fn measure(
             let client = Client::connect(&addresses, ClientOptions::default()).await?;
             let target = Arc::new(Quorate::new(vec![client.clone()]));
             target.prepare(&layout()).await?;
-            let consuming = tokio::spawn(consume::consume_quorate(client, subscription_name(), expected));
+            let consumer_task = tokio::spawn(consume::consume_quorate(client, subscription_name(), expected));
             // Quorate's client finds the new leader and retries on its own, so it gets the long timeout.
-            run_failover(&mut cluster, plan, target, STEP_TIMEOUT, (consuming, published_total)).await
+            run_failover(&mut cluster, plan, target, STEP_TIMEOUT, (consumer_task, published_total)).await
         }
         Broker::JetstreamAlways | Broker::Jetstream => {
             let target = JetStream::new(addresses).with_message_ids();
@@ -136,7 +138,7 @@ fn subscription_name() -> String {
 /// The channel that passes the number of published messages to the consumer when publishing has finished.
 type PublishedTotalChannel = (watch::Sender<Option<u64>>, watch::Receiver<Option<u64>>);
 
-/// Runs the benchmark against a third-party broker (a *peer*).
+/// Runs the benchmark against a third-party broker.
 async fn run_peer_failover<T: Target + 'static>(
     cluster: &mut Cluster,
     plan: Plan,
@@ -145,8 +147,9 @@ async fn run_peer_failover<T: Target + 'static>(
 ) -> Result<FailoverResult> {
     let target = Arc::new(target);
     target.prepare(&layout()).await?;
-    let consuming = tokio::spawn(consume::consume_peer(Arc::clone(&target), subscription_name(), expected));
-    run_failover(cluster, plan, target, publish::PEER_CONFIRM_TIMEOUT, (consuming, published_total)).await
+    let consumer_task =
+        tokio::spawn(consume::consume_peer(Arc::clone(&target), subscription_name(), expected));
+    run_failover(cluster, plan, target, publish::PEER_CONFIRM_TIMEOUT, (consumer_task, published_total)).await
 }
 
 async fn run_failover<T: Target + 'static>(
@@ -154,13 +157,13 @@ async fn run_failover<T: Target + 'static>(
     plan: Plan,
     target: Arc<T>,
     confirm_timeout: Duration,
-    (consuming, published_total): (JoinHandle<Result<DeliveryTracker>>, watch::Sender<Option<u64>>),
+    (consumer_task, published_total): (JoinHandle<Result<DeliveryTracker>>, watch::Sender<Option<u64>>),
 ) -> Result<FailoverResult> {
     let (newest_confirm, newest) =
-        watch::channel(NewestConfirm { due: Instant::now(), confirmed: Instant::now() });
+        watch::channel(NewestConfirm { due: Instant::now(), confirmed_at: Instant::now() });
     let (stop, stopped) = watch::channel(false);
     let (publish_node, target_node) = watch::channel(0);
-    let publishing = RetryingPublisher {
+    let publisher = RetryingPublisher {
         target,
         per_second: plan.per_second,
         confirm_timeout,
@@ -168,25 +171,25 @@ async fn run_failover<T: Target + 'static>(
         stopped,
         target_node,
     };
-    let publishing = tokio::spawn(publishing.run());
-    let mut resumed = [Vec::new(), Vec::new()];
+    let publisher_task = tokio::spawn(publisher.run());
+    let mut downtimes_ms = [Vec::new(), Vec::new()];
     for fault in 0..plan.kills + plan.pauses {
-        let pause = fault >= plan.kills;
-        let downtime = inject_fault(cluster, &publish_node, newest.clone(), pause).await?;
+        let is_pause = fault >= plan.kills;
+        let downtime = inject_fault(cluster, &publish_node, newest.clone(), is_pause).await?;
         eprintln!(
             "{}, {} {}: confirms resume after {downtime:.0} ms",
             cluster.broker.title(),
-            if pause { "pause" } else { "kill" },
+            if is_pause { "pause" } else { "kill" },
             fault + 1
         );
-        resumed[usize::from(pause)].push(downtime);
+        downtimes_ms[usize::from(is_pause)].push(downtime);
     }
     cluster.wait_recovered(TOPIC, &subscription_name()).await?;
     stop.send_replace(true);
-    let confirmed = publishing.await??;
+    let confirmed = publisher_task.await??;
     published_total.send_replace(Some(confirmed));
-    let tracker = consuming.await??;
-    let [killed_ms, paused_ms] = resumed;
+    let tracker = consumer_task.await??;
+    let [killed_ms, paused_ms] = downtimes_ms;
     Ok(FailoverResult {
         command: command_line(),
         broker: cluster.broker,
@@ -208,7 +211,7 @@ async fn inject_fault(
     cluster: &mut Cluster,
     publish_node: &watch::Sender<usize>,
     mut newest: watch::Receiver<NewestConfirm>,
-    pause: bool,
+    is_pause: bool,
 ) -> Result<f64> {
     let leader = cluster.wait_recovered(TOPIC, &subscription_name()).await?;
     // Connect the publisher to the leader, as Quorate's client does, so that the fault affects all brokers equally.
@@ -217,15 +220,15 @@ async fn inject_fault(
     }
     sleep(QUIET_PERIOD).await;
     let fault_time = Instant::now();
-    if pause {
+    if is_pause {
         cluster.node(leader)?.pause()?;
     } else {
         cluster.node(leader)?.kill().await?;
     }
     let downtime = timeout(STEP_TIMEOUT, newest.wait_for(|newest| newest.due > fault_time)).await;
     let downtime =
-        downtime.context("confirms did not resume")??.confirmed.saturating_duration_since(fault_time);
-    if pause {
+        downtime.context("confirms did not resume")??.confirmed_at.saturating_duration_since(fault_time);
+    if is_pause {
         sleep(PAUSE_DURATION.saturating_sub(downtime)).await;
         cluster.node(leader)?.resume()?;
     } else {

@@ -24,7 +24,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 /// How long the old connection stays open after a switch, so that its pending confirms can arrive.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Larger than the number of messages that accumulate during a failover.
+/// Maximum number of unconfirmed messages. Larger than the number of messages that accumulate during a failover.
 const WINDOW: u32 = 65_536;
 
 const NODES: usize = 3;
@@ -33,7 +33,7 @@ const NODES: usize = 3;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NewestConfirm {
     pub(super) due: Instant,
-    pub(super) confirmed: Instant,
+    pub(super) confirmed_at: Instant,
 }
 
 /// Publishes numbered messages until it is stopped.
@@ -67,6 +67,7 @@ enum AttemptResult {
 struct Connection<T: Target> {
     producer: T::Producer,
     node: usize,
+    /// Increases with each reconnect.
     number: u64,
 }
 
@@ -146,15 +147,15 @@ impl<T: Target + 'static> RetryingPublisher<T> {
         &self,
         connection: &mut Connection<T>,
         in_flight: &mut JoinSet<(InFlightMessage, AttemptResult)>,
-        sent: InFlightMessage,
+        message: InFlightMessage,
     ) -> Result<()> {
-        let payload = Bytes::copy_from_slice(&sent.number.to_le_bytes());
+        let payload = Bytes::copy_from_slice(&message.number.to_le_bytes());
         let confirm_timeout = self.confirm_timeout;
         let started_at = Instant::now();
         loop {
             let sending = connection.producer.send(super::TOPIC, super::TOPIC, payload.clone());
             if let Ok(Ok(confirm)) = timeout(confirm_timeout, sending).await {
-                let sent = InFlightMessage { connection: connection.number, ..sent };
+                let message = InFlightMessage { connection: connection.number, ..message };
                 in_flight.spawn(async move {
                     let result = match timeout(confirm_timeout, confirm).await {
                         Ok(Ok(())) => AttemptResult::Confirmed(Instant::now()),
@@ -164,7 +165,7 @@ impl<T: Target + 'static> RetryingPublisher<T> {
                         }
                         Err(_) => AttemptResult::Failed,
                     };
-                    (sent, result)
+                    (message, result)
                 });
                 return Ok(());
             }
@@ -175,13 +176,13 @@ impl<T: Target + 'static> RetryingPublisher<T> {
         }
     }
 
-    fn record_confirm(&self, sent: InFlightMessage, confirmed: Instant) {
+    fn record_confirm(&self, message: InFlightMessage, confirmed_at: Instant) {
         self.newest_confirm.send_if_modified(|newest| {
-            let newer = sent.due > newest.due;
-            if newer {
-                *newest = NewestConfirm { due: sent.due, confirmed };
+            let is_newer = message.due > newest.due;
+            if is_newer {
+                *newest = NewestConfirm { due: message.due, confirmed_at };
             }
-            newer
+            is_newer
         });
     }
 }

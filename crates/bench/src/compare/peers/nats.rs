@@ -37,7 +37,7 @@ pub(crate) async fn start_nats(
     sync: NatsSync,
 ) -> Result<PeerCluster, PeerError> {
     let program = find_binary("nats-server", root)?;
-    let ports = Ports::free(NODES)?;
+    let ports = Ports::find_free(NODES)?;
     let mut peers = PeerCluster { processes: Vec::new(), addresses: Vec::new(), rabbitmq: None };
     for (node, &node_ports) in (1..).zip(&ports) {
         let data = directory.join(format!("nats-{node}"));

@@ -54,29 +54,30 @@ pub(crate) async fn start_rabbitmq(root: Option<&Path>, directory: &Path) -> Res
         find_binary("rabbitmqctl", root)?,
         find_binary("epmd", root)?,
     ];
-    let rabbit = Installation {
+    let installation = Installation {
         root: root.map(Path::to_owned),
         directory: directory.to_owned(),
-        ports: Ports::free(NODES)?,
+        ports: Ports::find_free(NODES)?,
         rabbitmqctl_path,
     };
     let started_at = Instant::now();
-    let daemon = rabbit.epmd_process(&epmd)?;
+    let daemon = installation.epmd_process(&epmd)?;
     let mut epmd_only = PeerCluster { processes: vec![daemon], addresses: Vec::new(), rabbitmq: None };
     epmd_only.start_all()?;
-    epmd_only.wait_listening(&[format!("127.0.0.1:{}", rabbit.epmd_port())], started_at).await?;
-    let addresses: Vec<String> = rabbit.ports.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
-    let mut processes = (1..=rabbit.ports.len())
-        .zip(&rabbit.ports)
-        .map(|(node, &node_ports)| rabbit.node(&server, node, node_ports))
+    epmd_only.wait_listening(&[format!("127.0.0.1:{}", installation.epmd_port())], started_at).await?;
+    let addresses: Vec<String> =
+        installation.ports.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
+    let mut processes = (1..=installation.ports.len())
+        .zip(&installation.ports)
+        .map(|(node, &node_ports)| installation.node(&server, node, node_ports))
         .collect::<Result<Vec<_>, _>>()?;
     processes.append(&mut epmd_only.processes);
     let mut peers = PeerCluster { processes, addresses, rabbitmq: None };
     peers.start_all()?;
     peers.wait_listening(&peers.addresses.clone(), started_at).await?;
-    rabbit.wait_formed().await?;
+    installation.wait_formed().await?;
     peers.check_running()?;
-    peers.rabbitmq = Some(rabbit);
+    peers.rabbitmq = Some(installation);
     Ok(peers)
 }
 
@@ -136,18 +137,18 @@ impl Installation {
 
     /// Builds the command line that runs a binary, inside the chroot if there is one.
     fn command_line(&self, program: &Path, arguments: &[&str]) -> Vec<String> {
-        let inside = match &self.root {
+        let visible_program = match &self.root {
             Some(root) => Path::new("/").join(program.strip_prefix(root).unwrap_or(program)),
             None => program.to_owned(),
         };
         let mut line = Vec::new();
         if let Some(root) = &self.root {
             let (root, directory) = (root.display().to_string(), self.directory.display().to_string());
-            let enter =
+            let chroot_prefix =
                 ["unshare", "--mount", "sh", "-e", "-c", CHROOT_SCRIPT, "sh", &root, &directory, MOUNT_POINT];
-            line.extend(enter.map(str::to_owned));
+            line.extend(chroot_prefix.map(str::to_owned));
         }
-        line.push(inside.display().to_string());
+        line.push(visible_program.display().to_string());
         line.extend(arguments.iter().map(|&argument| argument.to_owned()));
         line
     }
@@ -184,8 +185,9 @@ impl Installation {
         Ok(supervised_process("epmd".to_owned(), line, self.environment(), self.log("epmd")))
     }
 
-    fn node(&self, program: &Path, node: usize, node_ports: Ports) -> Result<Process, PeerError> {
-        let name = format!("rabbitmq-{node}");
+    /// Writes the configuration files of a node and creates its process, without starting it.
+    fn node(&self, program: &Path, node_process: usize, node_ports: Ports) -> Result<Process, PeerError> {
+        let name = format!("rabbitmq-{node_process}");
         let directory = self.directory.join(&name);
         make_directory(&directory)?;
         write_file(&directory.join("rabbitmq.conf"), &self.configuration(node_ports))?;
@@ -194,7 +196,7 @@ impl Installation {
         write_file(&directory.join("rabbitmq-env.conf"), "")?;
         let node_file = |file: &str| format!("{}/{file}", self.visible_path(&name));
         let variables = [
-            ("NODENAME", node_name(node)),
+            ("NODENAME", node_name(node_process)),
             ("DIST_PORT", node_ports.peer.to_string()),
             ("CONFIG_FILE", node_file("rabbitmq.conf")),
             ("CONF_ENV_FILE", node_file("rabbitmq-env.conf")),

@@ -83,7 +83,9 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Queue {
+    /// Frames that have not been written to the connection yet.
     bytes: BytesMut,
+    /// For each unconfirmed message, oldest first: its caller, and its share of the limit on unconfirmed messages.
     unconfirmed: VecDeque<(oneshot::Sender<()>, OwnedSemaphorePermit)>,
     closed: bool,
 }
@@ -179,9 +181,9 @@ async fn read_confirms(mut input: OwnedReadHalf, shared: Arc<Shared>) {
             let newly_confirmed = newly_confirmed.min(queue.unconfirmed.len());
             queue.unconfirmed.drain(..newly_confirmed).collect()
         };
-        for (confirmed, permit) in confirmed {
+        for (sender, permit) in confirmed {
             // The caller may have dropped its `Confirm`.
-            let _ = confirmed.send(());
+            let _ = sender.send(());
             drop(permit);
         }
         shared.wake_writer.notify_one();

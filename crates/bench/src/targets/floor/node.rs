@@ -39,13 +39,13 @@ pub struct FloorConfig {
 ///
 /// # Errors
 /// Returns any I/O error of the log file or the network.
-pub fn serve(node: &FloorConfig) -> io::Result<()> {
-    let log = Log::create(node)?;
-    let listener = TcpListener::bind(node.listen)?;
-    if node.followers.is_empty() {
+pub fn serve(config: &FloorConfig) -> io::Result<()> {
+    let log = Log::create(config)?;
+    let listener = TcpListener::bind(config.listen)?;
+    if config.followers.is_empty() {
         return run_follower(&listener, log);
     }
-    run_leader(&listener, &node.followers, log)
+    run_leader(&listener, &config.followers, log)
 }
 
 struct Log {
@@ -56,10 +56,10 @@ struct Log {
 }
 
 impl Log {
-    fn create(node: &FloorConfig) -> io::Result<Self> {
+    fn create(config: &FloorConfig) -> io::Result<Self> {
         let mut options = OpenOptions::new();
-        let file = options.create(true).truncate(true).write(true).read(true).open(&node.file)?;
-        if node.keep {
+        let file = options.create(true).truncate(true).write(true).read(true).open(&config.file)?;
+        if config.keep {
             return Ok(Self { file, end: 0, wrap_offset: u64::MAX });
         }
         let zeros = vec![0; READ_BYTES];
@@ -108,12 +108,15 @@ struct Inbox {
 /// The leader's view of which chunks are synced and confirmed.
 #[derive(Default)]
 struct ReplicationState {
-    /// The number of chunks that the leader has synced. `followers` has the same count for each follower.
+    /// The number of chunks that the leader has synced.
     leader_synced: u64,
-    followers: Vec<u64>,
+    /// The number of chunks that each follower has synced.
+    followers_synced: Vec<u64>,
     /// For each unconfirmed chunk, the number of its messages by connection number.
     chunks: BTreeMap<u64, BTreeMap<usize, u64>>,
-    confirmed: u64,
+    /// The number of chunks whose messages have been confirmed.
+    confirmed_chunks: u64,
+    /// Each client's connection and its total of confirmed messages, by connection number.
     clients: BTreeMap<usize, (TcpStream, u64)>,
 }
 
@@ -134,7 +137,7 @@ fn run_leader(listener: &TcpListener, followers: &[SocketAddr], log: Log) -> io:
     for (index, address) in followers.iter().enumerate() {
         let link = TcpStream::connect(address)?;
         link.set_nodelay(true)?;
-        lock(&shared.progress).followers.push(0);
+        lock(&shared.progress).followers_synced.push(0);
         let (link_reader, shared) = (link.try_clone()?, Arc::clone(&shared));
         thread::spawn(move || read_follower_acks(link_reader, index, &shared));
         links.push(link);
@@ -155,20 +158,20 @@ fn run_leader(listener: &TcpListener, followers: &[SocketAddr], log: Log) -> io:
 
 /// Moves complete frames from a client connection to the inbox until the client disconnects.
 fn read_client_frames(mut client: TcpStream, number: usize, shared: &Shared) -> io::Result<()> {
-    let (mut buffer, mut filled) = (vec![0; READ_BYTES], 0);
+    let (mut buffer, mut filled_bytes) = (vec![0; READ_BYTES], 0);
     loop {
-        let read = client.read(buffer.get_mut(filled..).unwrap_or_default())?;
+        let read = client.read(buffer.get_mut(filled_bytes..).unwrap_or_default())?;
         if read == 0 {
             lock(&shared.progress).clients.remove(&number);
             return Ok(());
         }
-        filled += read;
+        filled_bytes += read;
         let (mut complete_bytes, mut messages) = (0, 0);
         while let Some((len, _)) =
-            buffer.get(complete_bytes..filled).and_then(|rest| rest.split_first_chunk())
+            buffer.get(complete_bytes..filled_bytes).and_then(|rest| rest.split_first_chunk())
         {
             let end = complete_bytes + LEN_BYTES + u32::from_le_bytes(*len) as usize;
-            if end > filled {
+            if end > filled_bytes {
                 break;
             }
             (complete_bytes, messages) = (end, messages + 1);
@@ -181,8 +184,8 @@ fn read_client_frames(mut client: TcpStream, number: usize, shared: &Shared) -> 
         *inbox.messages.entry(number).or_default() += messages;
         drop(inbox);
         shared.inbox_not_empty.notify_one();
-        buffer.copy_within(complete_bytes..filled, 0);
-        filled -= complete_bytes;
+        buffer.copy_within(complete_bytes..filled_bytes, 0);
+        filled_bytes -= complete_bytes;
     }
 }
 
@@ -217,7 +220,7 @@ fn read_follower_acks(mut link_reader: TcpStream, index: usize, shared: &Shared)
         let mut count = [0; 8];
         link_reader.read_exact(&mut count)?;
         let mut progress = lock(&shared.progress);
-        if let Some(synced) = progress.followers.get_mut(index) {
+        if let Some(synced) = progress.followers_synced.get_mut(index) {
             *synced = u64::from_le_bytes(count);
         }
         progress.send_confirms();
@@ -227,11 +230,11 @@ fn read_follower_acks(mut link_reader: TcpStream, index: usize, shared: &Shared)
 impl ReplicationState {
     /// Sends each client the number of its messages that the leader and at least one follower have synced.
     fn send_confirms(&mut self) {
-        let committed = self.leader_synced.min(self.followers.iter().copied().max().unwrap_or(0));
+        let committed = self.leader_synced.min(self.followers_synced.iter().copied().max().unwrap_or(0));
         let mut newly_confirmed = BTreeMap::new();
-        while self.confirmed < committed {
-            self.confirmed += 1;
-            for (client, messages) in self.chunks.remove(&self.confirmed).unwrap_or_default() {
+        while self.confirmed_chunks < committed {
+            self.confirmed_chunks += 1;
+            for (client, messages) in self.chunks.remove(&self.confirmed_chunks).unwrap_or_default() {
                 *newly_confirmed.entry(client).or_insert(0) += messages;
             }
         }

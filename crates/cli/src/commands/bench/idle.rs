@@ -41,9 +41,9 @@ pub(super) async fn run(dir: Option<&Path>, duration: Duration, output: Output) 
     let cluster = TempCluster::start(3, dir, &[]).await?;
     spinner.set_message(format!("measuring for {} s", duration.as_secs()));
     tokio::time::sleep(WARM_UP).await;
-    let before = usages(&cluster)?;
+    let before = sample_usage(&cluster)?;
     tokio::time::sleep(duration).await;
-    let after = usages(&cluster)?;
+    let after = sample_usage(&cluster)?;
     spinner.finish_and_clear();
     let seconds = duration.as_secs_f64().max(f64::MIN_POSITIVE);
     let nodes: Vec<IdleNode> = before
@@ -63,10 +63,10 @@ pub(super) async fn run(dir: Option<&Path>, duration: Duration, output: Output) 
         nodes,
     };
     cluster.stop(false).await?;
-    output.result(text(&report), &report)
+    output.result(format_report(&report), &report)
 }
 
-fn text(report: &IdleReport) -> String {
+fn format_report(report: &IdleReport) -> String {
     let row = |n: &IdleNode| {
         vec![n.node.to_string(), format!("{:.2}", n.cpu_percent), format!("{:.1}", n.memory_megabytes)]
     };
@@ -80,6 +80,6 @@ fn text(report: &IdleReport) -> String {
     )
 }
 
-fn usages(cluster: &TempCluster) -> Result<Vec<(u64, Usage)>, Failure> {
+fn sample_usage(cluster: &TempCluster) -> Result<Vec<(u64, Usage)>, Failure> {
     cluster.processes.nodes().iter().map(|node| Ok((node.spec().id, node.usage()?))).collect()
 }

@@ -115,9 +115,9 @@ async fn with_cluster<R>(
     if !args.nodes.is_empty() {
         return work(&ClusterTarget::new(args.nodes.clone(), &args.access)?).await;
     }
-    let starting = output.spinner("starting three nodes");
+    let spinner = output.spinner("starting three nodes");
     let cluster = TempCluster::start(3, args.dir.as_deref(), &[]).await?;
-    starting.finish_and_clear();
+    spinner.finish_and_clear();
     let result = work(&ClusterTarget::without_auth(cluster.processes.addresses())).await;
     cluster.stop(false).await?;
     result
@@ -151,16 +151,16 @@ async fn measure_load(
     let clients: Vec<_> = (0..target_cluster.nodes.len())
         .map(|i| client_starting_at(target_cluster, i))
         .collect::<Result<_, _>>()?;
-    let counted = matches!(load.until, StopCondition::Messages(_));
+    let is_message_count = matches!(load.until, StopCondition::Messages(_));
     let length = match load.until {
         StopCondition::Elapsed(duration) => u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
         StopCondition::Messages(messages) => messages,
     };
     let bar = output.bar(length, "publishing");
-    let progress = |now: Progress| {
-        let elapsed = u64::try_from(now.elapsed.as_millis()).unwrap_or(u64::MAX);
-        bar.set_position(if counted { now.confirmed } else { elapsed.min(length) });
-        bar.set_message(format!("{} confirmed, {} delivered", now.confirmed, now.delivered));
+    let progress = |sample: Progress| {
+        let elapsed = u64::try_from(sample.elapsed.as_millis()).unwrap_or(u64::MAX);
+        bar.set_position(if is_message_count { sample.confirmed } else { elapsed.min(length) });
+        bar.set_message(format!("{} confirmed, {} delivered", sample.confirmed, sample.delivered));
     };
     let target = Quorate::new(clients);
     let measurement = async {

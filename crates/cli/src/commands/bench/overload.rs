@@ -14,7 +14,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The factor by which both the peak rate and the number of publishers are multiplied.
 const OVERLOAD_FACTOR: u32 = 10;
-/// Maximum duration of the peak measurement. It is long enough to include the first snapshot and the first segments.
+/// Maximum duration of the peak measurement. It is long enough for the nodes to write their first snapshot and their
+/// first log segment files.
 const PEAK_DURATION_MAX: Duration = Duration::from_secs(30);
 /// Time between two samples of the nodes' memory use.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,7 +51,7 @@ struct Memory {
 pub(super) async fn run(args: &BenchArgs, duration: Duration, output: Output) -> Result<(), Failure> {
     let report =
         with_cluster(args, output, async |cluster| overload(args, cluster, duration, output).await).await?;
-    output.result(text(&report), &report)
+    output.result(format_report(&report), &report)
 }
 
 async fn overload(
@@ -74,8 +75,9 @@ async fn overload(
     };
     let client = client_starting_at(cluster, 0)?;
     let before = sample_memory(&client).await.unwrap_or_default();
-    let (flooded, memory_peaks) = run_and_sample_memory(&flood, cluster, &client, duration, output).await?;
-    Ok(report(&peak, &flooded, &before, &memory_peaks, duration))
+    let (flood_report, memory_peaks) =
+        run_and_sample_memory(&flood, cluster, &client, duration, output).await?;
+    Ok(report(&peak, &flood_report, &before, &memory_peaks, duration))
 }
 
 /// Truncates a rate to an integer of at least 1.
@@ -94,8 +96,8 @@ type MemoryByNode = BTreeMap<u64, u64>;
 /// Returns the resident bytes of each reachable node.
 async fn sample_memory(client: &Client) -> Option<MemoryByNode> {
     let nodes = client.stats(1).await.ok()?;
-    let known = nodes.into_iter().filter(|node| node.reachable);
-    Some(known.map(|node| (node.node, node.memory_used_bytes)).collect())
+    let reachable_nodes = nodes.into_iter().filter(|node| node.reachable);
+    Some(reachable_nodes.map(|node| (node.node, node.memory_used_bytes)).collect())
 }
 
 /// Runs the overload. Returns its report, and each node's maximum memory use in the first and in the second half.
@@ -110,39 +112,40 @@ async fn run_and_sample_memory(
     let started = Instant::now();
     let mut ticks = interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let watching = async {
+    let sampling = async {
         loop {
             ticks.tick().await;
             // If the node is too busy to answer, skip this sample.
-            let Some(now) = sample_memory(client).await else { continue };
+            let Some(sample) = sample_memory(client).await else { continue };
             let half = &mut memory_peaks[usize::from(started.elapsed() > duration / 2)];
-            for (node, bytes) in now {
-                let most = half.entry(node).or_default();
-                *most = bytes.max(*most);
+            for (node, bytes) in sample {
+                let bytes_max = half.entry(node).or_default();
+                *bytes_max = bytes.max(*bytes_max);
             }
         }
     };
-    let flooded: Result<Report, Failure> = tokio::select! {
+    let flood_report: Result<Report, Failure> = tokio::select! {
         biased;
-        flooded = measure_load(flood, cluster, output) => flooded,
-        () = watching => Err(Failure::Interrupted),
+        flood_report = measure_load(flood, cluster, output) => flood_report,
+        () = sampling => Err(Failure::Interrupted),
     };
-    Ok((flooded?, memory_peaks))
+    Ok((flood_report?, memory_peaks))
 }
 
 fn report(
     peak: &Report,
-    flooded: &Report,
+    flood_report: &Report,
     before: &MemoryByNode,
     memory_peaks: &[MemoryByNode; 2],
     duration: Duration,
 ) -> OverloadReport {
     let seconds = duration.as_secs_f64().max(f64::MIN_POSITIVE);
-    let flood = flooded.flood.unwrap_or_default();
-    let goodput = flooded.publish.messages_per_second;
+    let flood = flood_report.flood.unwrap_or_default();
+    let goodput = flood_report.publish.messages_per_second;
     let peak_rate = peak.publish.messages_per_second;
-    let megabytes = |of: &MemoryByNode, node: &u64| of.get(node).copied().unwrap_or_default() as f64 / 1e6;
-    let of_node = |node: &u64| Memory {
+    let megabytes =
+        |memory: &MemoryByNode, node: &u64| memory.get(node).copied().unwrap_or_default() as f64 / 1e6;
+    let node_memory = |node: &u64| Memory {
         node: *node,
         before: megabytes(before, node),
         first_half_max: megabytes(&memory_peaks[0], node),
@@ -155,15 +158,15 @@ fn report(
         goodput_to_peak: if peak_rate > 0.0 { goodput / peak_rate } else { 0.0 },
         seconds,
         flood,
-        p99_ms: [peak.publish.latency_ms.p99, flooded.publish.latency_ms.p99],
-        nodes: before.keys().map(of_node).collect(),
+        p99_ms: [peak.publish.latency_ms.p99, flood_report.publish.latency_ms.p99],
+        nodes: before.keys().map(node_memory).collect(),
     }
 }
 
-fn text(report: &OverloadReport) -> String {
+fn format_report(report: &OverloadReport) -> String {
     let row = |m: &Memory| {
-        let shown = [m.before, m.first_half_max, m.second_half_max].map(|mb| format!("{mb:.0}"));
-        std::iter::once(m.node.to_string()).chain(shown).collect()
+        let cells = [m.before, m.first_half_max, m.second_half_max].map(|mb| format!("{mb:.0}"));
+        std::iter::once(m.node.to_string()).chain(cells).collect()
     };
     let header = ["NODE", "MEMORY MB BEFORE", "MAX IN FIRST HALF", "MAX IN SECOND HALF"];
     format!(

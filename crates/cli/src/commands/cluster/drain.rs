@@ -50,10 +50,10 @@ pub(super) struct DrainArgs {
 pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure> {
     let deadline = Instant::now() + args.client.timeout;
     let (cluster, node) = connect_to(&args.target, args.client).await?;
-    let within = deadline.saturating_duration_since(Instant::now()).max(FIRST_CONNECT_TIMEOUT);
+    let time_limit = deadline.saturating_duration_since(Instant::now()).max(FIRST_CONNECT_TIMEOUT);
     tokio::select! {
         biased;
-        drained = cluster.drain(node, within, args.expires_after) => {
+        drained = cluster.drain(node, time_limit, args.expires_after) => {
             let drained = drained?;
             let document = json!({ "node": drained.node, "drained": true, "handed_over": drained.handed_over });
             output.result(format!("drained node {}; you can stop it now", drained.node), &document)
@@ -71,7 +71,8 @@ pub(super) async fn undrain(target: &Target, client: ClientArgs, output: Output)
     output.result(format!("node {node} is no longer drained"), &json!({ "node": node }))
 }
 
-/// Returns a client and the target's id. With `--local` only that node is called, because the others may be unable to reach it.
+/// Returns a client and the id of the target node. With `--local`, the client calls only that node, because the other
+/// nodes may be unable to reach it.
 async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, u64), Failure> {
     if target.local {
         client.nodes.truncate(1);
@@ -89,15 +90,15 @@ async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, 
 /// certificate error for that long would only delay the stop and hide the reason.
 async fn wait_until_reachable(client: &mut ClientArgs) -> Result<(), Failure> {
     let (timeout, started) = (client.timeout, Instant::now());
-    let mut attempt = FIRST_CONNECT_TIMEOUT;
+    let mut attempt_timeout = FIRST_CONNECT_TIMEOUT;
     let result = loop {
         let remaining = timeout.saturating_sub(started.elapsed());
-        client.timeout = attempt.min(remaining);
+        client.timeout = attempt_timeout.min(remaining);
         match connect(client).await {
             Err(Failure::TimedOut { last, .. }) if is_certificate_error(&last) => {
                 break Err(Failure::Certificate(last));
             }
-            Err(Failure::TimedOut { .. }) if attempt < remaining => attempt *= 2,
+            Err(Failure::TimedOut { .. }) if attempt_timeout < remaining => attempt_timeout *= 2,
             Err(Failure::TimedOut { nodes, last, .. }) => {
                 break Err(Failure::TimedOut { after: timeout, nodes, last });
             }
@@ -114,12 +115,12 @@ fn is_certificate_error(refusal: &Refusal) -> bool {
 }
 
 async fn wait_until_all_stop(cluster: &Client, node: u64) {
-    let mut agreeing = 0;
-    while agreeing < CHECKS_TO_AGREE {
+    let mut agreeing_checks = 0;
+    while agreeing_checks < CHECKS_TO_AGREE {
         sleep(CHECK_INTERVAL).await;
         let all_stop =
             cluster.status().await.is_ok_and(|status| all_others_are_stopping(&status.nodes, node));
-        agreeing = if all_stop { agreeing + 1 } else { 0 };
+        agreeing_checks = if all_stop { agreeing_checks + 1 } else { 0 };
     }
 }
 

@@ -1,6 +1,7 @@
 //! `quorate cluster join`, `remove`, `replace` and `rebalance`.
 //!
-//! The cluster moves replicas in the background. These functions start a change and poll until it is complete.
+//! The cluster moves replicas in the background. These functions start a change and poll until it is complete. A
+//! *group* is a Raft group: one replicated log, with replicas on several nodes.
 
 use crate::failure::Failure;
 use quorate_client::{Client, v1};
@@ -14,15 +15,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Polls `check` until it returns `Ok(Ok(_))` or the time limit expires. `Ok(Err(text))` describes what is still
 /// pending.
 async fn poll_until<T>(
-    within: Duration,
+    time_limit: Duration,
     mut check: impl AsyncFnMut() -> Result<Result<T, String>, Failure>,
 ) -> Result<T, Failure> {
     let started = Instant::now();
     loop {
         match check().await? {
             Ok(done) => return Ok(done),
-            Err(waited_for) if started.elapsed() + POLL_INTERVAL >= within => {
-                return Err(Failure::WaitTimedOut { after: within, waited_for });
+            Err(waited_for) if started.elapsed() + POLL_INTERVAL >= time_limit => {
+                return Err(Failure::WaitTimedOut { after: time_limit, waited_for });
             }
             Err(_) => sleep(POLL_INTERVAL).await,
         }
@@ -30,8 +31,8 @@ async fn poll_until<T>(
 }
 
 /// Waits until the node is a member of the cluster and is ready.
-pub(super) async fn wait_until_joined(client: &Client, id: u64, within: Duration) -> Result<(), Failure> {
-    poll_until(within, async || {
+pub(super) async fn wait_until_joined(client: &Client, id: u64, time_limit: Duration) -> Result<(), Failure> {
+    poll_until(time_limit, async || {
         let status = client.status().await?;
         let node = status.nodes.iter().find(|node| node.id == id);
         let Some(node) = node else {
@@ -51,19 +52,19 @@ pub(super) async fn wait_until_joined(client: &Client, id: u64, within: Duration
 }
 
 /// Asks the cluster to remove a node, and waits until the node is no longer a member.
-pub(super) async fn remove(client: &Client, id: u64, within: Duration) -> Result<(), Failure> {
+pub(super) async fn remove(client: &Client, id: u64, time_limit: Duration) -> Result<(), Failure> {
     client.remove_node(id).await?;
-    poll_until(within, async || {
+    poll_until(time_limit, async || {
         let status = client.status().await?;
         if !status.nodes.iter().any(|node| node.id == id) {
             return Ok(Ok(()));
         }
         // Group 0 holds the cluster's metadata and is not counted.
-        let on =
+        let has_replica =
             |group: &&v1::Group| group.replicas.iter().any(|replica| replica.node == id) && group.id != 0;
-        let left = status.groups.iter().filter(on).count();
+        let remaining_groups = status.groups.iter().filter(has_replica).count();
         Ok(Err(format!(
-            "node {id} still has replicas of {left} groups; they continue to move in the background"
+            "node {id} still has replicas of {remaining_groups} groups; they continue to move in the background"
         )))
     })
     .await
@@ -71,29 +72,32 @@ pub(super) async fn remove(client: &Client, id: u64, within: Duration) -> Result
 
 /// Rebalances leaders and replicas. Repeats the request whenever no Raft group is moving, until the cluster plans
 /// no further move. Returns all moves.
-pub(super) async fn rebalance(client: &Client, within: Duration) -> Result<v1::RebalanceResponse, Failure> {
+pub(super) async fn rebalance(
+    client: &Client,
+    time_limit: Duration,
+) -> Result<v1::RebalanceResponse, Failure> {
     let before = client.status().await?.groups;
-    let mut all = client.rebalance().await?;
-    if all.moves.is_empty() && all.next.is_none() {
-        return Ok(all);
+    let mut all_moves = client.rebalance().await?;
+    if all_moves.moves.is_empty() && all_moves.next.is_none() {
+        return Ok(all_moves);
     }
-    let after = poll_until(within, async || {
+    let after = poll_until(time_limit, async || {
         let groups = client.status().await?.groups;
         let moving: Vec<u64> = groups.iter().filter(|group| group.moving).map(|group| group.id).collect();
         if !moving.is_empty() {
             return Ok(Err(format!("groups {moving:?} are still moving")));
         }
-        let now = client.rebalance().await?;
-        all.leaders.extend(now.leaders);
-        Ok(if now.next.is_none() && now.moves.is_empty() {
+        let response = client.rebalance().await?;
+        all_moves.leaders.extend(response.leaders);
+        Ok(if response.next.is_none() && response.moves.is_empty() {
             Ok(client.status().await?.groups)
         } else {
             Err("the next group is about to move".to_owned())
         })
     })
     .await?;
-    add_later_moves(&mut all.moves, &before, &after);
-    Ok(all)
+    add_later_moves(&mut all_moves.moves, &before, &after);
+    Ok(all_moves)
 }
 
 /// Adds the moves that turned `before` into `after`. Polling would miss a move that starts and ends between two polls.
@@ -101,30 +105,31 @@ fn add_later_moves(moves: &mut Vec<v1::ReplicaMove>, before: &[v1::Group], after
     for old in before {
         let Some(new) = after.iter().find(|new| new.id == old.id) else { continue };
         let (from, to) = (old.target_voters.clone(), new.target_voters.clone());
-        if from != to && !moves.iter().any(|known| known.group == old.id && known.to == to) {
+        if from != to && !moves.iter().any(|listed| listed.group == old.id && listed.to == to) {
             moves.push(v1::ReplicaMove { group: old.id, from, to });
         }
     }
 }
 
 /// Formats the moves of a rebalance as text, one per line.
-pub(super) fn text(done: &v1::RebalanceResponse) -> String {
+pub(super) fn format_moves(response: &v1::RebalanceResponse) -> String {
     let leader = |m: &v1::LeaderMove| {
         format!("moved the leadership of group {} from node {} to node {}", m.group, m.from, m.to)
     };
     let group =
         |m: &v1::ReplicaMove| format!("moved group {} from nodes {:?} to {:?}", m.group, m.from, m.to);
-    let lines: Vec<String> = done.leaders.iter().map(leader).chain(done.moves.iter().map(group)).collect();
+    let lines: Vec<String> =
+        response.leaders.iter().map(leader).chain(response.moves.iter().map(group)).collect();
     if lines.is_empty() { "the cluster is already balanced".to_owned() } else { lines.join("\n") }
 }
 
 /// Formats the moves of a rebalance as JSON.
-pub(super) fn document(done: &v1::RebalanceResponse) -> Value {
+pub(super) fn moves_document(response: &v1::RebalanceResponse) -> Value {
     let leader = |m: &v1::LeaderMove| json!({ "group": m.group, "from": m.from, "to": m.to });
     let group = |m: &v1::ReplicaMove| json!({ "group": m.group, "from": m.from, "to": m.to });
     json!({
-        "leaders": done.leaders.iter().map(leader).collect::<Vec<_>>(),
-        "moves": done.moves.iter().map(group).collect::<Vec<_>>(),
+        "leaders": response.leaders.iter().map(leader).collect::<Vec<_>>(),
+        "moves": response.moves.iter().map(group).collect::<Vec<_>>(),
     })
 }
 

@@ -148,8 +148,8 @@ pub(crate) async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure
                 .result(format!("node {node} leads group {group}"), &json!({ "group": group, "node": node }))
         }
         ClusterCommand::Rebalance { wait_args, client } => {
-            let done = membership::rebalance(&connect(&client).await?, wait_args.wait).await?;
-            output.result(membership::text(&done), &membership::document(&done))
+            let moves = membership::rebalance(&connect(&client).await?, wait_args.wait).await?;
+            output.result(membership::format_moves(&moves), &membership::moves_document(&moves))
         }
         ClusterCommand::Drain(args) => drain::drain(args, output).await,
         ClusterCommand::Undrain { target, client } => drain::undrain(&target, client, output).await,

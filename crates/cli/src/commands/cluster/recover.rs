@@ -1,5 +1,7 @@
 //! `quorate cluster recover`: rebuilds a cluster that has lost its majority from the data directory of one stopped
 //! node.
+//!
+//! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
 use crate::commands::time;
 use crate::failure::Failure;
@@ -40,7 +42,7 @@ pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
         if output.is_json() {
             output.document(&document(&recovery))?;
         } else {
-            output.text(plan(&recovery))?;
+            output.text(format_plan(&recovery))?;
         }
         recovery.close().await;
         return Err(Failure::Usage("nothing was changed: add --yes to recover the cluster".to_owned()));
@@ -54,7 +56,7 @@ pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
     output.result(text, &json!({ "node": node.get(), "groups": groups, "cluster_id": cluster.to_string() }))
 }
 
-fn plan(recovery: &Recovery) -> String {
+fn format_plan(recovery: &Recovery) -> String {
     let rows = recovery.groups().iter().map(|group| {
         vec![
             group.id.to_string(),

@@ -1,4 +1,6 @@
 //! `quorate cluster status`: formats the nodes, replicas and problems of a cluster, and derives the exit status.
+//!
+//! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
 use crate::failure::Failure;
 use crate::output::table;
@@ -9,17 +11,17 @@ use std::time::Duration;
 pub(super) fn text(status: &v1::StatusResponse) -> String {
     let id = if status.cluster_id.is_empty() { "not formed yet" } else { &status.cluster_id };
     let nodes = status.nodes.iter().map(|n| {
-        let known = |text: String| if n.reachable { text } else { String::new() };
+        let if_reachable = |text: String| if n.reachable { text } else { String::new() };
         let uptime = Duration::from_secs(n.uptime_ms / 1000);
         vec![
             n.id.to_string(),
-            state(n).to_owned(),
+            state_name(n).to_owned(),
             n.client_address.clone(),
             n.peer_address.clone(),
-            known(humantime::format_duration(uptime).to_string()),
-            known(format!("{} MB{}", n.free_bytes / 1_000_000, if n.disk_low { " LOW" } else { "" })),
-            known(memory(n)),
-            known(n.version.clone()),
+            if_reachable(humantime::format_duration(uptime).to_string()),
+            if_reachable(format!("{} MB{}", n.free_bytes / 1_000_000, if n.disk_low { " LOW" } else { "" })),
+            if_reachable(format_memory(n)),
+            if_reachable(n.version.clone()),
             n.zone.clone(),
         ]
     });
@@ -59,16 +61,16 @@ fn problems_text(status: &v1::StatusResponse) -> String {
 }
 
 /// Formats a node's memory use and its limit.
-fn memory(node: &v1::Node) -> String {
-    let mark = if node.memory_high { " HIGH" } else { "" };
+fn format_memory(node: &v1::Node) -> String {
+    let suffix = if node.memory_high { " HIGH" } else { "" };
     match (node.memory_used_bytes / 1_000_000, node.memory_limit_bytes / 1_000_000) {
         (0, _) => String::new(),
-        (used, 0) => format!("{used} MB{mark}"),
-        (used, limit) => format!("{used} of {limit} MB{mark}"),
+        (used, 0) => format!("{used} MB{suffix}"),
+        (used, limit) => format!("{used} of {limit} MB{suffix}"),
     }
 }
 
-fn state(node: &v1::Node) -> &'static str {
+fn state_name(node: &v1::Node) -> &'static str {
     match node {
         v1::Node { data_lost: true, .. } => "DATA LOST",
         v1::Node { reachable: false, .. } => "UNREACHABLE",
@@ -82,8 +84,8 @@ fn state(node: &v1::Node) -> &'static str {
     }
 }
 
-fn severity(severity: v1::Severity) -> &'static str {
-    match severity {
+fn severity(severity_name: v1::Severity) -> &'static str {
+    match severity_name {
         v1::Severity::Critical => "critical",
         v1::Severity::Warning => "warning",
         v1::Severity::Notice | v1::Severity::Unspecified => "notice",
@@ -92,7 +94,7 @@ fn severity(severity: v1::Severity) -> &'static str {
 
 /// Fails if the cluster has a warning or a critical problem. The most severe problem determines the exit status.
 pub(super) fn check_problems(status: &v1::StatusResponse) -> Result<(), Failure> {
-    let count = |of: v1::Severity| status.problems.iter().filter(|p| p.severity() == of).count();
+    let count = |level: v1::Severity| status.problems.iter().filter(|p| p.severity() == level).count();
     match (count(v1::Severity::Critical), count(v1::Severity::Warning)) {
         (0, 0) => Ok(()),
         (0, warnings) => Err(Failure::ClusterDegraded(format!(
@@ -104,8 +106,8 @@ pub(super) fn check_problems(status: &v1::StatusResponse) -> Result<(), Failure>
     }
 }
 
-fn role(role: v1::Role) -> &'static str {
-    match role {
+fn role(role_name: v1::Role) -> &'static str {
+    match role_name {
         v1::Role::Unknown => "unknown",
         v1::Role::Leader => "leader",
         v1::Role::Follower => "follower",
@@ -215,9 +217,12 @@ mod tests {
             memory_high: true,
             ..Default::default()
         };
-        assert_eq!(memory(&node), "900 of 1000 MB HIGH");
-        assert_eq!(memory(&v1::Node { memory_limit_bytes: 0, memory_high: false, ..node.clone() }), "900 MB");
-        assert_eq!(memory(&v1::Node::default()), "");
+        assert_eq!(format_memory(&node), "900 of 1000 MB HIGH");
+        assert_eq!(
+            format_memory(&v1::Node { memory_limit_bytes: 0, memory_high: false, ..node.clone() }),
+            "900 MB"
+        );
+        assert_eq!(format_memory(&v1::Node::default()), "");
         let status = v1::StatusResponse { nodes: vec![node], ..Default::default() };
         assert_eq!(document(&status)["nodes"][0]["memory_high"], true);
     }

@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The nodes create the first user within a second or two of becoming ready.
+/// Time limit for logging in as `admin`. The nodes create this user within a second or two of becoming ready.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
-/// Each attempt costs a node one password hash.
+/// Time between two login attempts. Each attempt costs a node one password hash.
 const LOGIN_INTERVAL: Duration = Duration::from_millis(200);
-/// 144 bits, which are 24 characters in base64.
+/// Random bytes in a password: 144 bits, which are 24 characters in base64.
 const PASSWORD_BYTES: usize = 18;
 
 /// The files that the nodes need for authentication.
@@ -62,7 +62,8 @@ impl AuthFiles {
         ]
     }
 
-    /// Waits until every node accepts a new password. Returns false if one does not, because the cluster already had users.
+    /// Waits until every node accepts the newly created password. Returns false if a node does not accept it in time,
+    /// as happens when the cluster already had users.
     pub(super) async fn wait_for_admin(&self, addresses: &[String]) -> Result<bool, Failure> {
         if !self.is_password_new {
             return Ok(true);

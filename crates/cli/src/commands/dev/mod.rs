@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A cluster forms in a second or two, but a busy machine needs longer.
+/// Time limit for the nodes to become ready. A cluster forms in a second or two, but a busy machine needs longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node needs up to 10 s for a graceful shutdown.
+/// Time after which a stopping node is killed. A node needs up to 10 s for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// How often to check whether a node has exited.
@@ -71,17 +71,17 @@ pub(crate) async fn run(args: DevArgs, output: Output) -> Result<(), Failure> {
     arguments.extend(auth.iter().flat_map(AuthFiles::node_arguments));
     let spec = ClusterSpec { binary: current_binary()?, directory: args.dir.clone(), ports, arguments };
     let mut processes = LocalCluster::new(&spec);
-    let node = if count == 1 { "node" } else { "nodes" };
-    output.note(format!("starting {count} {node} in {}", args.dir.display()));
+    let noun = if count == 1 { "node" } else { "nodes" };
+    output.note(format!("starting {count} {noun} in {}", args.dir.display()));
     processes.start_all()?;
-    let ended = tokio::select! {
+    let result = tokio::select! {
         biased;
         signal = signals.wait() => Ok(signal),
-        ended = supervise(&mut processes, &args, auth.as_ref(), output) => ended.map(|()| "an error"),
+        result = supervise(&mut processes, &args, auth.as_ref(), output) => result.map(|()| "an error"),
     };
     signals.exit_on_next();
-    let stopped = stop(&mut processes, output).await;
-    ended.and(stopped)
+    let stop_result = stop(&mut processes, output).await;
+    result.and(stop_result)
 }
 
 /// Fails if a port is taken. Otherwise the nodes of another cluster would answer the readiness probes in place of ours.
@@ -106,30 +106,32 @@ fn check_ports(ports: &[Ports]) -> Result<(), Failure> {
 
 /// Fails if the directory holds a cluster of another size, whose nodes would not know each other.
 fn check_directory(dir: &Path, count: u16) -> Result<(), Failure> {
-    let found = (1..=9).filter(|id| dir.join(format!("node-{id}")).is_dir()).count();
-    if found == 0 || found == usize::from(count) {
+    let node_count = (1..=9).filter(|id| dir.join(format!("node-{id}")).is_dir()).count();
+    if node_count == 0 || node_count == usize::from(count) {
         return Ok(());
     }
     Err(Failure::CannotStart {
         code: "WRONG_CLUSTER",
         message: format!(
-            "{} contains a {found}-node cluster: use --nodes {found}, choose another --dir, or delete the directory",
+            "{} contains a {node_count}-node cluster: use --nodes {node_count}, choose another --dir, or delete the directory",
             dir.display()
         ),
     })
 }
 
+/// Waits until the nodes are ready, prints the welcome text, and then restarts nodes that exit. Returns only on an
+/// error.
 async fn supervise(
     processes: &mut LocalCluster,
     args: &DevArgs,
     auth: Option<&AuthFiles>,
     output: Output,
 ) -> Result<(), Failure> {
-    let report_ready = |spec: &quorate_processes::NodeSpec, took: Duration| {
+    let report_ready = |spec: &quorate_processes::NodeSpec, elapsed: Duration| {
         output.note(format!(
             "  node {} ready after {:.1} s: clients 127.0.0.1:{}, metrics http://127.0.0.1:{}/metrics, log {}",
             spec.id,
-            took.as_secs_f64(),
+            elapsed.as_secs_f64(),
             spec.ports.client,
             spec.ports.http,
             spec.log.display()
@@ -144,32 +146,32 @@ async fn supervise(
     }
     processes.check()?;
     print_welcome(processes, args, auth, output)?;
-    let mut restarted = vec![None; processes.nodes().len()];
+    let mut restart_times = vec![None; processes.nodes().len()];
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        if let Err(ended) = processes.check() {
-            restart(processes, &ended, &mut restarted, output)?;
+        if let Err(exit_error) = processes.check() {
+            restart(processes, &exit_error, &mut restart_times, output)?;
             if processes.nodes().iter().all(|node| node.pid().is_none()) {
-                return Err(ended.into());
+                return Err(exit_error.into());
             }
         }
     }
 }
 
-/// Restarts a node that has exited, as a supervisor would. `restarted` holds the time of each node's last restart.
+/// Restarts a node that has exited, as a supervisor would. `restart_times` holds the time of each node's last restart.
 fn restart(
     processes: &mut LocalCluster,
-    ended: &ProcessError,
-    restarted: &mut [Option<Instant>],
+    exit_error: &ProcessError,
+    restart_times: &mut [Option<Instant>],
     output: Output,
 ) -> Result<(), Failure> {
-    let ProcessError::Exited { name, exit, .. } = ended else { return Ok(()) };
+    let ProcessError::Exited { name, exit, .. } = exit_error else { return Ok(()) };
     let index = processes.nodes().iter().position(|n| n.command().name == *name);
-    let Some((index, last_restart)) = index.and_then(|i| Some((i, restarted.get_mut(i)?))) else {
+    let Some((index, last_restart)) = index.and_then(|i| Some((i, restart_times.get_mut(i)?))) else {
         return Ok(());
     };
     if last_restart.is_some_and(|time| time.elapsed() < UPTIME_TO_RESTART_MIN) {
-        output.note(format!("{name} failed again and stays down\n{}", describe_process_error(ended)));
+        output.note(format!("{name} failed again and stays down\n{}", describe_process_error(exit_error)));
         return Ok(());
     }
     *last_restart = Some(Instant::now());

@@ -42,8 +42,8 @@ const UNITS: [(&str, u64); 9] = [
 pub(in crate::commands) fn parse_size(text: &str) -> Result<u64, String> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
-    let found = UNITS.iter().find(|(name, _)| unit.trim().eq_ignore_ascii_case(name));
-    let bytes = found.and_then(|(_, factor)| number.parse::<u64>().ok()?.checked_mul(*factor));
+    let unit_entry = UNITS.iter().find(|(name, _)| unit.trim().eq_ignore_ascii_case(name));
+    let bytes = unit_entry.and_then(|(_, factor)| number.parse::<u64>().ok()?.checked_mul(*factor));
     bytes.filter(|bytes| *bytes > 0).ok_or_else(|| {
         "expected a whole number of at least 1, with an optional unit: kB, MB, GB, TB, KiB, MiB, GiB or TiB".to_owned()
     })
@@ -57,12 +57,13 @@ fn policy_name(limit: &v1::BacklogLimit) -> &'static str {
     }
 }
 
-/// Formats the limit on one line. `bytes` is the current size of the backlog.
-pub(super) fn format_limit(limit: Option<&v1::BacklogLimit>, bytes: Option<u64>) -> String {
+/// Formats the limit on one line. `backlog_bytes` is the current size of the backlog.
+pub(super) fn format_limit(limit: Option<&v1::BacklogLimit>, backlog_bytes: Option<u64>) -> String {
     let Some(limit) = limit else { return "no limit".to_owned() };
     let messages = limit.messages_max.map(|max| format!("{max} messages"));
-    let of_bytes = limit.bytes_max.map(|max| format!("{} of {max} bytes", bytes.unwrap_or_default()));
-    let parts: Vec<String> = messages.into_iter().chain(of_bytes).collect();
+    let bytes_text =
+        limit.bytes_max.map(|max| format!("{} of {max} bytes", backlog_bytes.unwrap_or_default()));
+    let parts: Vec<String> = messages.into_iter().chain(bytes_text).collect();
     format!("{}, then {}", parts.join(" and "), policy_name(limit))
 }
 

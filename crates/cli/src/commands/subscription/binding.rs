@@ -92,7 +92,7 @@ fn rule_of(binding: &v1::Binding) -> Rule {
 }
 
 fn headers_of(binding: &v1::Binding) -> impl Iterator<Item = &v1::Header> {
-    binding.headers.iter().flat_map(|wanted| &wanted.headers)
+    binding.headers.iter().flat_map(|header_match| &header_match.headers)
 }
 
 /// Formats the subject filter and the required headers of an existing binding.
@@ -103,9 +103,9 @@ pub(in crate::commands) fn binding_text(binding: &v1::Binding) -> String {
 
 /// Returns the bindings as a JSON array.
 pub(in crate::commands) fn bindings_document(bindings: &[v1::Binding]) -> Value {
-    let one = |b: &v1::Binding| {
+    let to_document = |b: &v1::Binding| {
         let headers = headers_of(b).map(|h| (h.name.as_str(), String::from_utf8_lossy(&h.value)));
         document((&b.topic, &b.subscription, &b.filter), rule_of(b), headers)
     };
-    bindings.iter().map(one).collect()
+    bindings.iter().map(to_document).collect()
 }

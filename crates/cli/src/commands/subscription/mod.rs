@@ -278,8 +278,8 @@ pub(crate) async fn run(args: SubscriptionArgs, output: Output) -> Result<(), Fa
 
 /// Refuses to delete a subscription that has dead letters.
 async fn check_dead_letters(client: &Client, name: &str) -> Result<(), Failure> {
-    let described = client.describe_subscription(name).await?;
-    let dead = described.subscription.and_then(|s| s.counters).map_or(0, |ledger| ledger.dead);
+    let description = client.describe_subscription(name).await?;
+    let dead = description.subscription.and_then(|s| s.counters).map_or(0, |counters| counters.dead);
     if dead == 0 {
         return Ok(());
     }

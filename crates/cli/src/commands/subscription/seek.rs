@@ -1,4 +1,7 @@
 //! `quorate subscription seek`: moves a subscription to another position and waits until it has caught up.
+//!
+//! After a seek, the cluster routes the retained messages of each bound topic to the subscription again. This is called
+//! a *backfill*.
 
 use crate::failure::Failure;
 use crate::output::Output;
@@ -7,7 +10,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Short enough that a small seek seems instant.
+/// Time between two checks of the progress. It is short enough that a small seek seems instant.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Moves the subscription and waits until the move is complete.
@@ -24,14 +27,14 @@ pub(super) async fn run(
     let routed_before = counters_of(&client.describe_subscription(name).await?).routed;
     let purged = client.seek_subscription(name, to).await?;
     let mut current = client.describe_subscription(name).await?;
-    let goal = Goal { routed_before, ends: current.backfills.clone() };
+    let goal = Goal { routed_before, backfill_ends: current.backfills.clone() };
     let spinner = output.spinner("seeking");
-    let (mut least_remaining, mut progressed) = (u64::MAX, Instant::now());
+    let (mut least_remaining, mut last_progress) = (u64::MAX, Instant::now());
     while let remaining @ 1.. = goal.remaining(&current) {
         if remaining < least_remaining {
-            (least_remaining, progressed) = (remaining, Instant::now());
+            (least_remaining, last_progress) = (remaining, Instant::now());
             spinner.set_message(format!("seeking: {remaining} messages to go"));
-        } else if progressed.elapsed() >= timeout {
+        } else if last_progress.elapsed() >= timeout {
             let waited_for = format!(
                 "the seek is committed and continues, with {remaining} messages to go; \
                  watch it with `quorate subscription describe {name}`"
@@ -53,7 +56,7 @@ struct Goal {
     /// The number of messages that were routed before the seek. The seek removes the unsettled ones.
     routed_before: u64,
     /// The ends of the topics right after the seek. Later publishes must not prolong the wait.
-    ends: Vec<v1::Backfill>,
+    backfill_ends: Vec<v1::Backfill>,
 }
 
 impl Goal {
@@ -63,16 +66,18 @@ impl Goal {
         let to_remove =
             self.routed_before.saturating_sub(counters.routed.saturating_sub(unsettled(&counters)));
         let to_route = current.backfills.iter().filter_map(|cursor| {
-            let end =
-                self.ends.iter().find(|end| (&end.topic, end.shard) == (&cursor.topic, cursor.shard))?;
+            let end = self
+                .backfill_ends
+                .iter()
+                .find(|end| (&end.topic, end.shard) == (&cursor.topic, cursor.shard))?;
             Some(end.next_offset.saturating_sub(cursor.offset))
         });
         to_remove + to_route.sum::<u64>()
     }
 }
 
-fn counters_of(described: &v1::DescribeSubscriptionResponse) -> v1::SubscriptionCounters {
-    described.subscription.as_ref().and_then(|subscription| subscription.counters).unwrap_or_default()
+fn counters_of(description: &v1::DescribeSubscriptionResponse) -> v1::SubscriptionCounters {
+    description.subscription.as_ref().and_then(|subscription| subscription.counters).unwrap_or_default()
 }
 
 fn unsettled(counters: &v1::SubscriptionCounters) -> u64 {

@@ -54,39 +54,39 @@ pub(super) struct Settings {
 }
 
 impl From<Settings> for SubscriptionSettings {
-    fn from(given: Settings) -> Self {
+    fn from(args: Settings) -> Self {
         let mut settings = Self::default();
-        if let Some(value) = given.lease_timeout {
+        if let Some(value) = args.lease_timeout {
             settings.lease_timeout(value);
         }
-        if let Some(OrNone(value)) = given.max_attempts {
+        if let Some(OrNone(value)) = args.max_attempts {
             settings.max_attempts(value.map(NonZeroU32::get));
         }
-        if let Some(value) = given.backoff {
+        if let Some(value) = args.backoff {
             settings.backoff(value);
         }
-        if let Some(OrNone(value)) = given.dead_letter_topic {
+        if let Some(OrNone(value)) = args.dead_letter_topic {
             settings.dead_letter_topic(value.as_deref());
         }
-        if let Some(value) = given.dead_letter_expired {
+        if let Some(value) = args.dead_letter_expired {
             settings.dead_letter_expired(value);
         }
-        if let Some(value) = given.dead_letter_age {
+        if let Some(value) = args.dead_letter_age {
             settings.dead_letter_age(value);
         }
-        if let Some(value) = given.dead_letter_messages_max {
+        if let Some(value) = args.dead_letter_messages_max {
             settings.dead_letter_messages_max(value);
         }
-        if let Some(value) = given.dead_letter_bytes_max {
+        if let Some(value) = args.dead_letter_bytes_max {
             settings.dead_letter_bytes_max(value);
         }
-        if let Some(OrNone(value)) = given.backlog_messages_max {
+        if let Some(OrNone(value)) = args.backlog_messages_max {
             settings.backlog_messages_max(value.map(NonZeroU64::get));
         }
-        if let Some(OrNone(value)) = given.backlog_bytes_max {
+        if let Some(OrNone(value)) = args.backlog_bytes_max {
             settings.backlog_bytes_max(value);
         }
-        if let Some(value) = given.when_full {
+        if let Some(value) = args.when_full {
             settings.when_full(value.to_proto());
         }
         settings
@@ -137,7 +137,7 @@ async fn replace_filters(
     subscription: &str,
     filters: &[Filter],
 ) -> Result<(), Failure> {
-    // Fails for a mistyped topic, which a binding might create.
+    // Fail early for a mistyped topic. With `auto_create_topics`, binding to that name would create a topic.
     client.describe_topic(topic).await?;
     let filters: Vec<String> = filters.iter().map(ToString::to_string).collect();
     for filter in &filters {

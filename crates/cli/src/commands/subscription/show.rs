@@ -10,15 +10,19 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 pub(super) async fn list(client: &Client, output: Output) -> Result<(), Failure> {
-    let all = client.subscriptions().await?;
+    let subscriptions = client.subscriptions().await?;
     let header = ["SUBSCRIPTION", "READY", "LEASED", "DEAD", "ACKED", "REDELIVERED", "CONSUMERS", "GROUP"];
-    output.table(&header, all.iter().map(row).collect(), &all.iter().map(document).collect::<Vec<_>>())
+    output.table(
+        &header,
+        subscriptions.iter().map(row).collect(),
+        &subscriptions.iter().map(document).collect::<Vec<_>>(),
+    )
 }
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
-    let described = client.describe_subscription(name).await?;
-    let subscription = described.subscription.clone().unwrap_or_default();
-    let ledger = subscription.counters.unwrap_or_default();
+    let description = client.describe_subscription(name).await?;
+    let subscription = description.subscription.clone().unwrap_or_default();
+    let counters = subscription.counters.unwrap_or_default();
     let config = subscription.config.clone().unwrap_or_default();
     let since = subscription.oldest_stored_ms.map(|ms| format!(", stored at {}", time::format_millis(ms)));
     let oldest = match (subscription.oldest_unsettled, &since) {
@@ -48,20 +52,20 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes)
     );
     text += if config.priorities { "\npriorities     yes" } else { "\npriorities     no" };
-    for (label, count) in named_counters(&ledger) {
+    for (label, count) in named_counters(&counters) {
         text += &format!("\n{label:<15}{count}");
     }
-    for binding in &described.bindings {
+    for binding in &description.bindings {
         text += &format!("\nbinding        {} {}", binding.topic, binding_text(binding));
     }
-    let on = on_shard(&subscription);
-    text += &positions_text(&described, &subscription, &on);
-    for consumer in &described.consumers {
+    let shard_suffix = shard_suffix_formatter(&subscription);
+    text += &positions_text(&description, &subscription, &shard_suffix);
+    for consumer in &description.consumers {
         let active = if consumer.active { ", active" } else { "" };
         text += &format!(
             "\nconsumer       {}{} on node {}: holds {} of {}, priority {}{active}",
             consumer.consumer,
-            on(consumer.shard),
+            shard_suffix(consumer.shard),
             consumer.node,
             consumer.outstanding,
             consumer.credit,
@@ -69,10 +73,10 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         );
     }
     let mut document = document(&subscription);
-    document["catching_up"] = described.backfills.iter().map(catch_up_document).collect();
-    document["marks"] = described.marks.iter().map(mark_document).collect();
-    document["attached"] = described.consumers.iter().map(consumer_document).collect();
-    document["bindings"] = bindings_document(&described.bindings);
+    document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
+    document["marks"] = description.marks.iter().map(mark_document).collect();
+    document["attached"] = description.consumers.iter().map(consumer_document).collect();
+    document["bindings"] = bindings_document(&description.bindings);
     output.result(text, &document)
 }
 
@@ -81,16 +85,16 @@ fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLet
     let limits = config.dead_letters.unwrap_or_default();
     let age = humantime::format_duration(Duration::from_millis(limits.age_ms()));
     let (messages_max, bytes_max) = (limits.messages_max(), limits.bytes_max());
-    let here = match messages_max {
+    let local_policy = match messages_max {
         0 => "dropped".to_owned(),
         _ => format!("retained for {age}, at most {messages_max} messages and {bytes_max} bytes"),
     };
     let mut text = match config.dead_letter_topic.as_str() {
-        "" => here,
-        topic => format!("sent to topic {topic}; if it does not store them, they are {here}"),
+        "" => local_policy,
+        topic => format!("sent to topic {topic}; if it does not store them, they are {local_policy}"),
     };
-    if let Some(ends) = dead_letters.oldest_expires_at_ms {
-        text += &format!("; the oldest expires at {}", time::format_millis(ends));
+    if let Some(expires_ms) = dead_letters.oldest_expires_at_ms {
+        text += &format!("; the oldest expires at {}", time::format_millis(expires_ms));
     }
     if dead_letters.full {
         text += "; FULL: failed messages are requeued";
@@ -99,35 +103,40 @@ fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLet
 }
 
 /// Returns a function that formats " on shard N", or an empty string if the subscription has a single shard.
-fn on_shard(subscription: &v1::Subscription) -> impl Fn(u32) -> String + use<> {
-    let several = !subscription.shards.is_empty();
-    move |shard| if several { format!(" on shard {shard}") } else { String::new() }
+fn shard_suffix_formatter(subscription: &v1::Subscription) -> impl Fn(u32) -> String + use<> {
+    let is_sharded = !subscription.shards.is_empty();
+    move |shard| if is_sharded { format!(" on shard {shard}") } else { String::new() }
 }
 
-/// Formats the counters of each shard, the progress of backfills, and the marks.
+/// Formats the counters of each shard, the progress of backfills (the routing of retained messages after a bind or
+/// seek), and the marks (saved positions).
 fn positions_text(
-    described: &v1::DescribeSubscriptionResponse,
+    description: &v1::DescribeSubscriptionResponse,
     subscription: &v1::Subscription,
-    on: &impl Fn(u32) -> String,
+    shard_suffix: &impl Fn(u32) -> String,
 ) -> String {
     let mut text = String::new();
-    for part in &subscription.shards {
-        let counters = part.counters.unwrap_or_default();
-        let oldest = part.oldest_unsettled.map_or("none".to_owned(), |at| format!("from position {at}"));
+    for shard in &subscription.shards {
+        let counters = shard.counters.unwrap_or_default();
+        let oldest =
+            shard.oldest_unsettled.map_or("none".to_owned(), |position| format!("from position {position}"));
         text += &format!(
             "\nshard {:<9}routed {}, ready {}, leased {}, acked {}; unsettled {oldest}; group {}",
-            part.shard, counters.routed, counters.ready, counters.leased, counters.acked, part.group
+            shard.shard, counters.routed, counters.ready, counters.leased, counters.acked, shard.group
         );
     }
-    for at in &described.backfills {
-        let (topic, on) = (&at.topic, on(at.shard));
-        text += &format!("\ncatching up    {topic}{on} from {} to {}", at.offset, at.next_offset);
+    for backfill in &description.backfills {
+        let (topic, shard_suffix) = (&backfill.topic, shard_suffix(backfill.shard));
+        text += &format!(
+            "\ncatching up    {topic}{shard_suffix} from {} to {}",
+            backfill.offset, backfill.next_offset
+        );
     }
-    for mark in &described.marks {
+    for mark in &description.marks {
         let offsets = mark
             .topics
             .iter()
-            .map(|t| format!("{}{} {}", t.topic, on(t.shard), t.offset))
+            .map(|t| format!("{}{} {}", t.topic, shard_suffix(t.shard), t.offset))
             .collect::<Vec<_>>();
         text += &format!("\nmark           {}: {}", mark.name, offsets.join(", "));
     }
@@ -143,8 +152,8 @@ fn kind_name(subscription: &v1::Subscription) -> &'static str {
     }
 }
 
-fn catch_up_document(at: &v1::Backfill) -> Value {
-    json!({ "topic": at.topic, "shard": at.shard, "offset": at.offset, "next_offset": at.next_offset })
+fn backfill_document(backfill: &v1::Backfill) -> Value {
+    json!({ "topic": backfill.topic, "shard": backfill.shard, "offset": backfill.offset, "next_offset": backfill.next_offset })
 }
 
 fn mark_document(mark: &v1::Mark) -> Value {
@@ -233,15 +242,15 @@ fn dead_letters_document(subscription: &v1::Subscription, limits: v1::DeadLetter
     })
 }
 
-fn shard_document(part: &v1::SubscriptionShard) -> Value {
+fn shard_document(shard: &v1::SubscriptionShard) -> Value {
     let mut document = json!({
-        "shard": part.shard,
-        "group": part.group,
-        "consumers": part.consumers,
-        "oldest_unsettled": part.oldest_unsettled,
-        "oldest_stored_ms": part.oldest_stored_ms,
+        "shard": shard.shard,
+        "group": shard.group,
+        "consumers": shard.consumers,
+        "oldest_unsettled": shard.oldest_unsettled,
+        "oldest_stored_ms": shard.oldest_stored_ms,
     });
-    for (name, count) in named_counters(&part.counters.unwrap_or_default()) {
+    for (name, count) in named_counters(&shard.counters.unwrap_or_default()) {
         document[name] = count.into();
     }
     document

@@ -49,14 +49,14 @@ pub(crate) async fn run(args: TopArgs, output: Output) -> Result<(), Failure> {
 async fn show_updates(args: &TopArgs, output: Output) -> Result<(), Failure> {
     let client = connect(&args.client).await?;
     let mut screen = Screen::new(output, args.once);
-    let mut before: Vec<NodeStats> = client.stats(ROWS_REQUESTED).await?;
+    let mut previous: Vec<NodeStats> = client.stats(ROWS_REQUESTED).await?;
     loop {
         sleep(args.interval).await;
-        let now = client.stats(ROWS_REQUESTED).await?;
-        screen.show(&Frame::between(&before, &now), args.rows)?;
+        let current = client.stats(ROWS_REQUESTED).await?;
+        screen.show(&Frame::between(&previous, &current), args.rows)?;
         if args.once {
             return Ok(());
         }
-        before = now;
+        previous = current;
     }
 }

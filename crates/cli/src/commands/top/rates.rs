@@ -1,4 +1,7 @@
 //! Computes rates from two samples of the cluster's statistics. All rates are per second.
+//!
+//! A *group* is a Raft group. Every `f64` field of a row is a rate, except `fsync_ms`. The `stats` fields hold the
+//! newer sample.
 
 use quorate_client::v1::{self, NodeStats, Role};
 use std::collections::BTreeMap;
@@ -16,9 +19,9 @@ pub(super) struct Frame {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct NodeRow {
-    pub(super) now: NodeStats,
+    pub(super) stats: NodeStats,
     /// Number of groups that the node leads.
-    pub(super) leads: usize,
+    pub(super) groups_led: usize,
     pub(super) published: f64,
     pub(super) published_bytes: f64,
     pub(super) refused: f64,
@@ -47,7 +50,7 @@ pub(super) struct GroupRow {
 pub(super) struct TopicRow {
     pub(super) group: u64,
     pub(super) namespace: String,
-    pub(super) now: v1::TopicStats,
+    pub(super) stats: v1::TopicStats,
     pub(super) published: f64,
 }
 
@@ -55,96 +58,96 @@ pub(super) struct TopicRow {
 pub(super) struct SubscriptionRow {
     pub(super) group: u64,
     pub(super) namespace: String,
-    pub(super) now: v1::SubscriptionStats,
+    pub(super) stats: v1::SubscriptionStats,
     pub(super) routed: f64,
     pub(super) acked: f64,
     pub(super) redelivered: f64,
     /// Age of the oldest unsettled message, in seconds.
-    pub(super) age: Option<u64>,
+    pub(super) age_seconds: Option<u64>,
 }
 
 impl SubscriptionRow {
     pub(super) fn unsettled(&self) -> u64 {
-        self.now.ready + self.now.leased + self.now.delayed
+        self.stats.ready + self.stats.leased + self.stats.delayed
     }
 }
 
 /// Returns the rate of a counter, or 0 if the counter was reset because its node restarted or its object was recreated.
-fn rate(before: Option<u64>, now: u64, seconds: f64) -> f64 {
-    let counted = before.and_then(|before| now.checked_sub(before)).unwrap_or(0);
-    if seconds > 0.0 { counted as f64 / seconds } else { 0.0 }
+fn rate(before: Option<u64>, current: u64, seconds: f64) -> f64 {
+    let increase = before.and_then(|before| current.checked_sub(before)).unwrap_or(0);
+    if seconds > 0.0 { increase as f64 / seconds } else { 0.0 }
 }
 
 impl Frame {
     /// Computes the rates between two samples.
-    pub(super) fn between(before: &[NodeStats], now: &[NodeStats]) -> Self {
+    pub(super) fn between(before: &[NodeStats], current: &[NodeStats]) -> Self {
         let previous: BTreeMap<u64, &NodeStats> =
             before.iter().filter(|node| node.reachable).map(|node| (node.node, node)).collect();
         // The leader may have changed between the samples, but a group's counters are the same on all of its replicas.
-        let interval_seconds = now
+        let interval_seconds = current
             .iter()
             .map(|node| elapsed_seconds(previous.get(&node.node).copied(), node))
             .fold(0.0, f64::max);
         let mut frame = Self {
-            nodes: now.iter().map(|node| node_row(previous.get(&node.node).copied(), node)).collect(),
-            groups: group_rows(before, now, interval_seconds),
+            nodes: current.iter().map(|node| node_row(previous.get(&node.node).copied(), node)).collect(),
+            groups: group_rows(before, current, interval_seconds),
             ..Self::default()
         };
         let topics = topics_by_key(before);
         let subscriptions = subscriptions_by_key(before);
-        for (node, group) in leader_stats(now) {
+        for (node, group) in leader_stats(current) {
             for topic in &group.topics {
                 let published = topics.get(&(group.group, topic.name.as_str())).copied();
                 frame.topics.push(TopicRow {
                     group: group.group,
                     namespace: group.namespace.clone(),
                     published: rate(published, topic.published, interval_seconds),
-                    now: topic.clone(),
+                    stats: topic.clone(),
                 });
             }
-            for now in &group.subscriptions {
-                let previous = subscriptions.get(&(group.group, now.name.as_str())).copied();
+            for stats in &group.subscriptions {
+                let previous = subscriptions.get(&(group.group, stats.name.as_str())).copied();
                 frame.subscriptions.push(SubscriptionRow {
                     group: group.group,
                     namespace: group.namespace.clone(),
-                    routed: rate(previous.map(|f| f.routed), now.routed, interval_seconds),
-                    acked: rate(previous.map(|f| f.acked), now.acked, interval_seconds),
-                    redelivered: rate(previous.map(|f| f.redelivered), now.redelivered, interval_seconds),
-                    age: (now.oldest_stored_ms > 0)
-                        .then(|| node.clock_ms.saturating_sub(now.oldest_stored_ms) / 1_000),
-                    now: now.clone(),
+                    routed: rate(previous.map(|f| f.routed), stats.routed, interval_seconds),
+                    acked: rate(previous.map(|f| f.acked), stats.acked, interval_seconds),
+                    redelivered: rate(previous.map(|f| f.redelivered), stats.redelivered, interval_seconds),
+                    age_seconds: (stats.oldest_stored_ms > 0)
+                        .then(|| node.clock_ms.saturating_sub(stats.oldest_stored_ms) / 1_000),
+                    stats: stats.clone(),
                 });
             }
         }
         frame.topics.sort_by(|a, b| b.published.total_cmp(&a.published));
-        let busy = |s: &SubscriptionRow| s.routed + s.acked;
+        let activity = |s: &SubscriptionRow| s.routed + s.acked;
         frame
             .subscriptions
-            .sort_by(|a, b| busy(b).total_cmp(&busy(a)).then(b.unsettled().cmp(&a.unsettled())));
+            .sort_by(|a, b| activity(b).total_cmp(&activity(a)).then(b.unsettled().cmp(&a.unsettled())));
         frame
     }
 }
 
 /// Returns the seconds between two samples of a node, or 0 if the node restarted between them.
-fn elapsed_seconds(before: Option<&NodeStats>, now: &NodeStats) -> f64 {
-    let ms = before.and_then(|before| now.uptime_ms.checked_sub(before.uptime_ms)).unwrap_or(0);
+fn elapsed_seconds(before: Option<&NodeStats>, current: &NodeStats) -> f64 {
+    let ms = before.and_then(|before| current.uptime_ms.checked_sub(before.uptime_ms)).unwrap_or(0);
     ms as f64 / 1_000.0
 }
 
-fn node_row(before: Option<&NodeStats>, now: &NodeStats) -> NodeRow {
-    let seconds = elapsed_seconds(before, now);
-    let of = |count: fn(&NodeStats) -> u64| rate(before.map(count), count(now), seconds);
-    let (fsyncs, fsync_us) = (of(|n| n.fsyncs), of(|n| n.fsync_us));
+fn node_row(before: Option<&NodeStats>, current: &NodeStats) -> NodeRow {
+    let seconds = elapsed_seconds(before, current);
+    let rate_of = |count: fn(&NodeStats) -> u64| rate(before.map(count), count(current), seconds);
+    let (fsyncs, fsync_us) = (rate_of(|n| n.fsyncs), rate_of(|n| n.fsync_us));
     NodeRow {
-        leads: now.groups.iter().filter(|group| group.role() == Role::Leader).count(),
-        published: of(|n| n.published_messages),
-        published_bytes: of(|n| n.published_bytes),
-        refused: of(|n| n.publishes_refused),
-        delivered: of(|n| n.delivered_messages),
-        settled: of(|n| n.settled_messages),
+        groups_led: current.groups.iter().filter(|group| group.role() == Role::Leader).count(),
+        published: rate_of(|n| n.published_messages),
+        published_bytes: rate_of(|n| n.published_bytes),
+        refused: rate_of(|n| n.publishes_refused),
+        delivered: rate_of(|n| n.delivered_messages),
+        settled: rate_of(|n| n.settled_messages),
         fsyncs,
         fsync_ms: if fsyncs > 0.0 { fsync_us / fsyncs / 1_000.0 } else { 0.0 },
-        now: now.clone(),
+        stats: current.clone(),
     }
 }
 
@@ -153,9 +156,9 @@ fn leader_stats(nodes: &[NodeStats]) -> impl Iterator<Item = (&NodeStats, &v1::G
     let mut leaders: BTreeMap<u64, (&NodeStats, &v1::GroupStats)> = BTreeMap::new();
     for node in nodes {
         for group in node.groups.iter().filter(|group| group.role() == Role::Leader) {
-            let known = leaders.entry(group.group).or_insert((node, group));
-            if group.term > known.1.term {
-                *known = (node, group);
+            let leader = leaders.entry(group.group).or_insert((node, group));
+            if group.term > leader.1.term {
+                *leader = (node, group);
             }
         }
     }
@@ -163,31 +166,32 @@ fn leader_stats(nodes: &[NodeStats]) -> impl Iterator<Item = (&NodeStats, &v1::G
 }
 
 /// Returns a row for each group. `interval_seconds` is the time between the two samples.
-fn group_rows(before: &[NodeStats], now: &[NodeStats], interval_seconds: f64) -> Vec<GroupRow> {
+fn group_rows(before: &[NodeStats], current: &[NodeStats], interval_seconds: f64) -> Vec<GroupRow> {
     let committed = |nodes: &[NodeStats]| {
         let mut newest: BTreeMap<u64, u64> = BTreeMap::new();
         for group in nodes.iter().flat_map(|node| &node.groups) {
-            let known = newest.entry(group.group).or_default();
-            *known = group.commit_index.max(*known);
+            let commit_index = newest.entry(group.group).or_default();
+            *commit_index = group.commit_index.max(*commit_index);
         }
         newest
     };
-    let (previous, newest) = (committed(before), committed(now));
+    let (previous, newest) = (committed(before), committed(current));
     let leaders: BTreeMap<u64, _> =
-        leader_stats(now).map(|(node, group)| (group.group, (node, group))).collect();
+        leader_stats(current).map(|(node, group)| (group.group, (node, group))).collect();
     let row = |(id, commit): (&u64, &u64)| {
-        let replicas = || now.iter().flat_map(|node| &node.groups).filter(|group| group.group == *id);
+        let replicas = || current.iter().flat_map(|node| &node.groups).filter(|group| group.group == *id);
         let leader = leaders.get(id);
-        let shown = leader.map(|(_, group)| *group).or_else(|| replicas().max_by_key(|g| g.applied_index))?;
+        let replica =
+            leader.map(|(_, group)| *group).or_else(|| replicas().max_by_key(|g| g.applied_index))?;
         Some(GroupRow {
             group: *id,
-            namespace: shown.namespace.clone(),
+            namespace: replica.namespace.clone(),
             leader: leader.map_or(0, |(node, _)| node.node),
-            term: shown.term,
+            term: replica.term,
             entries: rate(previous.get(id).copied(), *commit, interval_seconds),
             lag: replicas().map(|g| commit.saturating_sub(g.applied_index)).max().unwrap_or_default(),
-            unsettled: shown.unsettled,
-            consumers: shown.consumers,
+            unsettled: replica.unsettled,
+            consumers: replica.consumers,
         })
     };
     newest.iter().filter_map(row).collect()
@@ -250,7 +254,7 @@ mod tests {
         );
         assert_eq!((frame.groups[0].entries, frame.groups[0].leader, frame.groups[0].lag), (10.0, 1, 0));
         let topics: Vec<(&str, f64)> =
-            frame.topics.iter().map(|t| (t.now.name.as_str(), t.published)).collect();
+            frame.topics.iter().map(|t| (t.stats.name.as_str(), t.published)).collect();
         assert_eq!(
             topics,
             [("b", 10.0), ("a", 0.0), ("c", 0.0)],

@@ -8,25 +8,25 @@ use serde_json::{Value, json};
 use std::io::IsTerminal;
 
 /// Switches to the terminal's alternate screen and hides the cursor.
-const ENTER: &str = "\x1b[?1049h\x1b[?25l";
+const ENTER_SCREEN: &str = "\x1b[?1049h\x1b[?25l";
 /// Moves the cursor to the upper left corner.
-const HOME: &str = "\x1b[H";
+const CURSOR_HOME: &str = "\x1b[H";
 const CLEAR_LINE: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 /// Shows the cursor and switches back to the normal screen.
-const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
+const LEAVE_SCREEN: &str = "\x1b[?25h\x1b[?1049l";
 
 /// The display of `top`. Restores the terminal when it is dropped.
 pub(super) struct Screen {
     output: Output,
-    live: bool,
-    entered: bool,
+    is_live: bool,
+    has_entered: bool,
 }
 
 impl Screen {
     pub(super) fn new(output: Output, once: bool) -> Self {
-        let live = !once && !output.is_json() && std::io::stdout().is_terminal();
-        Self { output, live, entered: false }
+        let is_live = !once && !output.is_json() && std::io::stdout().is_terminal();
+        Self { output, is_live, has_entered: false }
     }
 
     pub(super) fn show(&mut self, frame: &Frame, rows: usize) -> Result<(), Failure> {
@@ -34,28 +34,28 @@ impl Screen {
             return self.output.document(&document(frame, rows));
         }
         let text = text(frame, rows);
-        if !self.live {
+        if !self.is_live {
             return self.output.text(text);
         }
-        let enter = if self.entered { "" } else { ENTER };
-        self.entered = true;
+        let enter = if self.has_entered { "" } else { ENTER_SCREEN };
+        self.has_entered = true;
         // Overwriting line by line avoids flicker.
         let lines = terminal::escape(text.as_bytes()).replace('\n', &format!("{CLEAR_LINE}\n"));
-        self.output.unescaped(format!("{enter}{HOME}{lines}{CLEAR_LINE}\n{CLEAR_BELOW}").as_bytes())
+        self.output.unescaped(format!("{enter}{CURSOR_HOME}{lines}{CLEAR_LINE}\n{CLEAR_BELOW}").as_bytes())
     }
 }
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        if self.entered {
+        if self.has_entered {
             // A failure to restore the terminal cannot be reported anywhere.
-            drop(self.output.unescaped(LEAVE.as_bytes()));
+            drop(self.output.unescaped(LEAVE_SCREEN.as_bytes()));
         }
     }
 }
 
 fn text(frame: &Frame, rows: usize) -> String {
-    let nodes = frame.nodes.iter().map(node).collect();
+    let nodes = frame.nodes.iter().map(node_cells).collect();
     let header = [
         "NODE",
         "LEADS",
@@ -74,12 +74,12 @@ fn text(frame: &Frame, rows: usize) -> String {
         "LOG",
     ];
     let nodes = table(&header, nodes);
-    let groups = frame.groups.iter().map(group).collect();
+    let groups = frame.groups.iter().map(group_cells).collect();
     let header = ["GROUP", "NAMESPACE", "LEADER", "TERM", "ENTRIES/S", "LAG", "UNSETTLED", "CONSUMERS"];
     let groups = table(&header, groups);
-    let topics = frame.topics.iter().take(rows).map(topic).collect();
+    let topics = frame.topics.iter().take(rows).map(topic_cells).collect();
     let topics = table(&["TOPIC", "NAMESPACE", "GROUP", "PUB/S", "PUBLISHED", "RETAINED", "MB"], topics);
-    let subscriptions = frame.subscriptions.iter().take(rows).map(subscription).collect();
+    let subscriptions = frame.subscriptions.iter().take(rows).map(subscription_cells).collect();
     let header = [
         "SUBSCRIPTION",
         "NAMESPACE",
@@ -106,19 +106,19 @@ fn megabytes(bytes: u64) -> String {
     format!("{:.0} MB", bytes as f64 / 1e6)
 }
 
-fn with_flag(text: String, mark: bool, word: &str) -> String {
-    if mark { format!("{text} {word}") } else { text }
+fn with_flag(text: String, is_flagged: bool, word: &str) -> String {
+    if is_flagged { format!("{text} {word}") } else { text }
 }
 
-fn node(row: &NodeRow) -> Vec<String> {
-    let now = &row.now;
-    if !now.reachable {
-        return vec![now.node.to_string(), "UNREACHABLE".to_owned()];
+fn node_cells(row: &NodeRow) -> Vec<String> {
+    let stats = &row.stats;
+    if !stats.reachable {
+        return vec![stats.node.to_string(), "UNREACHABLE".to_owned()];
     }
-    let full = 100 * now.pending_bytes / now.pending_bytes_max.max(1);
+    let queue_percent = 100 * stats.pending_bytes / stats.pending_bytes_max.max(1);
     vec![
-        now.node.to_string(),
-        row.leads.to_string(),
+        stats.node.to_string(),
+        row.groups_led.to_string(),
         format_rate(row.published),
         format_rate(row.published_bytes / 1e6),
         format_rate(row.refused),
@@ -126,16 +126,16 @@ fn node(row: &NodeRow) -> Vec<String> {
         format_rate(row.settled),
         format_rate(row.fsyncs),
         format!("{:.2}", row.fsync_ms),
-        now.client_connections.to_string(),
-        now.consumers.to_string(),
-        format!("{full} %"),
-        with_flag(megabytes(now.memory_used_bytes), now.memory_high, "HIGH"),
-        with_flag(megabytes(now.disk_free_bytes), now.disk_low, "LOW"),
-        megabytes(now.log_bytes),
+        stats.client_connections.to_string(),
+        stats.consumers.to_string(),
+        format!("{queue_percent} %"),
+        with_flag(megabytes(stats.memory_used_bytes), stats.memory_high, "HIGH"),
+        with_flag(megabytes(stats.disk_free_bytes), stats.disk_low, "LOW"),
+        megabytes(stats.log_bytes),
     ]
 }
 
-fn group(row: &GroupRow) -> Vec<String> {
+fn group_cells(row: &GroupRow) -> Vec<String> {
     vec![
         row.group.to_string(),
         if row.group == 0 { "(system)".to_owned() } else { row.namespace.clone() },
@@ -148,41 +148,41 @@ fn group(row: &GroupRow) -> Vec<String> {
     ]
 }
 
-fn topic(row: &TopicRow) -> Vec<String> {
+fn topic_cells(row: &TopicRow) -> Vec<String> {
     vec![
-        row.now.name.clone(),
+        row.stats.name.clone(),
         row.namespace.clone(),
         row.group.to_string(),
         format_rate(row.published),
-        row.now.published.to_string(),
-        row.now.messages.to_string(),
-        format!("{:.1}", row.now.bytes as f64 / 1e6),
+        row.stats.published.to_string(),
+        row.stats.messages.to_string(),
+        format!("{:.1}", row.stats.bytes as f64 / 1e6),
     ]
 }
 
-fn subscription(row: &SubscriptionRow) -> Vec<String> {
+fn subscription_cells(row: &SubscriptionRow) -> Vec<String> {
     vec![
-        row.now.name.clone(),
+        row.stats.name.clone(),
         row.namespace.clone(),
         row.group.to_string(),
-        row.now.consumers.to_string(),
+        row.stats.consumers.to_string(),
         format_rate(row.routed),
         format_rate(row.acked),
         format_rate(row.redelivered),
-        row.now.ready.to_string(),
-        row.now.leased.to_string(),
-        row.now.delayed.to_string(),
-        row.age.map_or_else(|| "-".to_owned(), |seconds| format!("{seconds} s")),
+        row.stats.ready.to_string(),
+        row.stats.leased.to_string(),
+        row.stats.delayed.to_string(),
+        row.age_seconds.map_or_else(|| "-".to_owned(), |seconds| format!("{seconds} s")),
     ]
 }
 
 fn document(frame: &Frame, rows: usize) -> Value {
     let node = |row: &NodeRow| {
-        let now = &row.now;
+        let stats = &row.stats;
         json!({
-            "node": now.node,
-            "reachable": now.reachable,
-            "leads": row.leads,
+            "node": stats.node,
+            "reachable": stats.reachable,
+            "leads": row.groups_led,
             "published_per_second": row.published,
             "published_bytes_per_second": row.published_bytes,
             "refused_per_second": row.refused,
@@ -190,14 +190,14 @@ fn document(frame: &Frame, rows: usize) -> Value {
             "settled_per_second": row.settled,
             "fsyncs_per_second": row.fsyncs,
             "fsync_ms": row.fsync_ms,
-            "client_connections": now.client_connections,
-            "consumers": now.consumers,
-            "pending_bytes": now.pending_bytes,
-            "memory_used_bytes": now.memory_used_bytes,
-            "memory_high": now.memory_high,
-            "disk_free_bytes": now.disk_free_bytes,
-            "disk_low": now.disk_low,
-            "log_bytes": now.log_bytes,
+            "client_connections": stats.client_connections,
+            "consumers": stats.consumers,
+            "pending_bytes": stats.pending_bytes,
+            "memory_used_bytes": stats.memory_used_bytes,
+            "memory_high": stats.memory_high,
+            "disk_free_bytes": stats.disk_free_bytes,
+            "disk_low": stats.disk_low,
+            "log_bytes": stats.log_bytes,
         })
     };
     let group = |row: &GroupRow| {
@@ -214,28 +214,28 @@ fn document(frame: &Frame, rows: usize) -> Value {
     };
     let topic = |row: &TopicRow| {
         json!({
-            "topic": row.now.name,
+            "topic": row.stats.name,
             "namespace": row.namespace,
             "group": row.group,
             "published_per_second": row.published,
-            "published": row.now.published,
-            "messages": row.now.messages,
-            "bytes": row.now.bytes,
+            "published": row.stats.published,
+            "messages": row.stats.messages,
+            "bytes": row.stats.bytes,
         })
     };
     let subscription = |row: &SubscriptionRow| {
         json!({
-            "subscription": row.now.name,
+            "subscription": row.stats.name,
             "namespace": row.namespace,
             "group": row.group,
-            "consumers": row.now.consumers,
+            "consumers": row.stats.consumers,
             "routed_per_second": row.routed,
             "acked_per_second": row.acked,
             "redelivered_per_second": row.redelivered,
-            "ready": row.now.ready,
-            "leased": row.now.leased,
-            "delayed": row.now.delayed,
-            "oldest_age_seconds": row.age,
+            "ready": row.stats.ready,
+            "leased": row.stats.leased,
+            "delayed": row.stats.delayed,
+            "oldest_age_seconds": row.age_seconds,
         })
     };
     json!({

@@ -86,7 +86,7 @@ impl Cluster {
         until("one node leads", || async {
             for (number, node) in &self.nodes {
                 let Some(group) = node.try_group() else { continue };
-                if group.leadership().borrow().me && group.read_index().await.is_ok() {
+                if group.leadership().borrow().is_leader && group.read_index().await.is_ok() {
                     return Some(*number);
                 }
             }
@@ -106,7 +106,7 @@ impl Cluster {
         until("all replicas agree", || async {
             let running: Vec<Group> = self.nodes.values().filter_map(TestNode::try_group).collect();
             let states: Vec<_> = running.iter().map(|g| g.read(|m| (m.applied(), m.hash()))).collect();
-            let last = running.iter().filter_map(|group| group.status().last).max();
+            let last = running.iter().filter_map(|group| group.status().last_index).max();
             let (applied, hash) = *states.first()?;
             let agreed = states.iter().all(|state| *state == (applied, hash));
             (agreed && applied.map(|id| id.index) == last).then_some(hash)

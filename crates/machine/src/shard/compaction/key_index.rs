@@ -2,7 +2,8 @@
 //! supersedes it. A *tombstone* is a message that deletes its key.
 //!
 //! Superseded messages leave the index immediately, so its size depends only on the number of keys: about 100 bytes
-//! each.
+//! each. The index is stored in *pages*: rows that each cover [`OFFSETS_PER_PAGE`] offsets. A [`Block`] is a range of
+//! the topic's messages in one log entry, and is identified by its first offset.
 
 use crate::message::options::{KeyHash, MessageOptions};
 use crate::op::publishes::Runs;
@@ -60,20 +61,20 @@ impl KeyIndex {
         self.by_offset.range(begin..end.max(begin)).map(|(offset, entry)| (*offset, *entry))
     }
 
-    /// Numbers of the pages that contain entries.
+    /// Numbers of the pages that contain at least one key.
     pub(crate) fn pages(&self) -> BTreeSet<u64> {
         self.by_offset.keys().map(|offset| offset / OFFSETS_PER_PAGE).collect()
     }
 
     /// Makes a message the newest of its key. Returns the offset of the message that it supersedes.
     pub(crate) fn insert(&mut self, offset: u64, entry: LatestEntry) -> Option<u64> {
-        let before = self.remove_key(entry.key);
+        let old_offset = self.remove_key(entry.key);
         self.by_key.insert(entry.key, offset);
         self.by_offset.insert(offset, entry);
         if entry.tombstone {
             self.tombstones.insert(offset);
         }
-        before
+        old_offset
     }
 
     fn remove_key(&mut self, key: KeyHash) -> Option<u64> {
@@ -135,17 +136,17 @@ impl Topic {
             if offset % 8 == 5 && simulation::bug_enabled("compaction drops the newest value of a key") {
                 continue;
             }
-            let before = if self.is_compacted() {
-                let before = self.key_index.insert(offset, LatestEntry { key, tombstone });
+            let old_offset = if self.is_compacted() {
+                let old_offset = self.key_index.insert(offset, LatestEntry { key, tombstone });
                 self.change_newest_count(offset, 1, ctx);
-                before
+                old_offset
             } else {
                 self.key_index.remove_key(key)
             };
-            if let Some(before) = before {
+            if let Some(old_offset) = old_offset {
                 simulation::reached("message superseded");
-                self.change_newest_count(before, -1, ctx);
-                self.record_superseded(before, offset, ctx);
+                self.change_newest_count(old_offset, -1, ctx);
+                self.record_superseded(old_offset, offset, ctx);
             }
         }
         if let Some((first, block)) = self.block_at(first_offset) {
@@ -156,18 +157,19 @@ impl Topic {
         ctx.changed_topics.insert(self.id);
     }
 
-    /// The block that contains `offset`.
+    /// The block that contains `offset`, with its first offset.
     fn block_at(&self, offset: u64) -> Option<(u64, &Block)> {
         self.blocks_in(offset, offset.saturating_add(1)).next()
     }
 
-    /// Updates the counts after the message at `offset` became (`by` is 1) or stopped being (-1) the newest of its key.
-    fn change_newest_count(&mut self, offset: u64, by: i32, ctx: &mut Context<'_>) {
+    /// Updates the counts after the message at `offset` became (`delta` is 1) or stopped being (-1) the newest of its
+    /// key.
+    fn change_newest_count(&mut self, offset: u64, delta: i32, ctx: &mut Context<'_>) {
         ctx.touch(RowKey::KeyIndex(self.id, offset / OFFSETS_PER_PAGE));
         let Some(first) = self.block_at(offset).map(|(first, _)| first) else { return };
         let Some(block) = self.blocks.get_mut(&first) else { return };
         self.newest_bytes -= block.newest_bytes();
-        block.newest_count = block.newest_count.saturating_add_signed(by);
+        block.newest_count = block.newest_count.saturating_add_signed(delta);
         self.newest_bytes += block.newest_bytes();
         ctx.compaction_updates.insert((self.id, first, block.index));
         if block.unsettled > 0 || block.newest_count > 0 {
@@ -199,7 +201,7 @@ impl Topic {
     pub(crate) fn blocks_delaying_tombstones(&self, now: Millis) -> impl Iterator<Item = u64> {
         let retention_ms = u64::try_from(self.tombstone_retention().as_millis()).unwrap_or(u64::MAX);
         let expired_below =
-            now.get().checked_sub(retention_ms).map_or(0, |at| self.offset_at(Millis::new(at + 1)));
+            now.get().checked_sub(retention_ms).map_or(0, |expiry| self.offset_at(Millis::new(expiry + 1)));
         let newest = self.key_index.tombstones.range(..expired_below).next_back();
         newest.into_iter().flat_map(move |offset| self.superseded.until(*offset)).take(SUPERSEDED_VISITS_MAX)
     }
@@ -208,15 +210,15 @@ impl Topic {
         self.config.retention_age.unwrap_or(TOMBSTONE_RETENTION_DEFAULT)
     }
 
-    /// The next entry to remove from the index, and when; 0 means immediately. A tombstone stays until all messages
-    /// that it may delete have been removed.
+    /// The offset of the next message to remove from the index, and when; time 0 means immediately. A tombstone stays
+    /// until all messages that it may delete have been removed.
     fn next_expiring_key(&self) -> Option<(u64, Millis)> {
         if !self.is_compacted() {
             return self.key_index.by_offset.keys().next().map(|offset| (*offset, Millis::new(0)));
         }
         let offset = *self.key_index.tombstones.first()?;
-        let waits = self.key_index.tombstones.len() <= TOMBSTONES_WAITING_MAX;
-        if waits && self.superseded.until(offset).next().is_some() {
+        let may_wait = self.key_index.tombstones.len() <= TOMBSTONES_WAITING_MAX;
+        if may_wait && self.superseded.until(offset).next().is_some() {
             return None;
         }
         self.block_at(offset).map(|(_, block)| (offset, block.timestamp.after(self.tombstone_retention())))
@@ -224,7 +226,7 @@ impl Topic {
 
     /// When [`Shard::expire_keys`] next has work.
     pub(crate) fn next_key_expiry(&self) -> Option<Millis> {
-        self.next_expiring_key().map(|(_, at)| at)
+        self.next_expiring_key().map(|(_, expiry)| expiry)
     }
 
     /// Loads a page of the key index; the blocks must already be loaded. Returns `false` if the page contradicts them
@@ -235,9 +237,9 @@ impl Topic {
             let Some(offset) = begin.checked_add(u64::from(index_in_page)) else { return false };
             let Some(first) = self.block_at(offset).map(|(first, _)| first) else { return false };
             let Some(block) = self.blocks.get_mut(&first) else { return false };
-            let known = self.key_index.by_offset.contains_key(&offset);
+            let is_duplicate = self.key_index.by_offset.contains_key(&offset);
             if u64::from(index_in_page) >= OFFSETS_PER_PAGE
-                || known
+                || is_duplicate
                 || self.key_index.insert(offset, entry).is_some()
             {
                 return false;
@@ -256,7 +258,7 @@ impl Shard {
     /// topic that is no longer compacted.
     pub(crate) fn expire_keys(&mut self, id: TopicId, ctx: &mut Context<'_>) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
-        while let Some((offset, _)) = topic.next_expiring_key().filter(|(_, at)| *at <= ctx.now) {
+        while let Some((offset, _)) = topic.next_expiring_key().filter(|(_, expiry)| *expiry <= ctx.now) {
             if !ctx.spend() {
                 return;
             }
@@ -297,8 +299,8 @@ fn claim_keys(
 ) -> Result<(), OpError> {
     let claimed = claimed.entry(topic.id).or_default();
     for key in keys.filter(|key| key.is_some()) {
-        let new = !topic.key_index.by_key.contains_key(&key) && claimed.insert(key);
-        if new && topic.key_index.count() + claimed.len() as u64 > u64::from(limits.keys_max) {
+        let is_new = !topic.key_index.by_key.contains_key(&key) && claimed.insert(key);
+        if is_new && topic.key_index.count() + claimed.len() as u64 > u64::from(limits.keys_max) {
             return Err(Limit::Keys { topic: topic.name.clone(), max: limits.keys_max }.into());
         }
     }

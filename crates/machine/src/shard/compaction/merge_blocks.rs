@@ -1,7 +1,9 @@
-//! Merging small blocks. A retained block takes the same amount of memory whether it has one message or thousands.
+//! Merging small blocks. A [`Block`] describes consecutive messages of a topic in one log entry. It takes the same
+//! amount of memory whether it has one message or thousands.
 //!
 //! The state machine never reads payloads. The leader reads adjacent small blocks and proposes their contents as one
-//! block, which replaces them on every replica. Offsets, timestamps and delivery state do not change.
+//! block, which replaces them on every replica. The replaced blocks are its *parts*. Offsets, timestamps and delivery
+//! state do not change.
 
 use crate::op::MergeSource;
 use crate::rows::RowKey;
@@ -41,23 +43,24 @@ pub struct SmallBlocks {
 impl Block {
     /// Whether the block is small and has no metadata that merging would lose.
     fn is_mergeable(&self) -> bool {
-        let small = self.count <= PART_MESSAGES_MAX && self.bytes <= PART_BYTES_MAX;
+        let is_small = self.count <= PART_MESSAGES_MAX && self.bytes <= PART_BYTES_MAX;
         // Merging would change the byte shares, and would apply `has_timed_messages` to other messages.
-        let plain = !self.byte_accounted && !self.has_timed_messages && self.origin.is_none();
-        small && plain && self.newest_count == 0 && self.timestamps.is_none()
+        let is_plain = !self.byte_accounted && !self.has_timed_messages && self.origin.is_none();
+        is_small && is_plain && self.newest_count == 0 && self.timestamps.is_none()
     }
 
     /// Sets the per-message timestamps. Returns `false` if they do not match the block, or if it already had some.
     pub(crate) fn set_timestamps(&mut self, timestamps: Timestamps) -> bool {
-        let agrees = timestamps.matches_block(self.count, self.timestamp) && self.timestamps.is_none();
+        let is_valid = timestamps.matches_block(self.count, self.timestamp) && self.timestamps.is_none();
         self.timestamps = Some(Box::new(timestamps));
-        agrees
+        is_valid
     }
 }
 
 impl Topic {
-    /// Replaces several blocks by one, whose fragment has `bytes` bytes and starts at byte `fragment` of this entry's
-    /// payloads. Returns `false` and changes nothing if the blocks have changed since the leader read them.
+    /// Replaces the blocks `parts`, which start at offset `first`, by one block. Its fragment (the encoded messages)
+    /// has `bytes` bytes and starts at byte `fragment` of this entry's payloads. Returns `false` and changes nothing if
+    /// the blocks have changed since the leader read them.
     pub(crate) fn merge_blocks(
         &mut self,
         first: u64,
@@ -66,16 +69,16 @@ impl Topic {
         ctx: &mut Context<'_>,
     ) -> bool {
         let Some(mut merged) = self.merged_block(first, parts) else { return false };
-        let room = crate::block::fragment_bytes(merged.count as usize, 0) <= bytes as usize;
-        if !room || self.is_deleting() {
+        let has_room = crate::block::fragment_bytes(merged.count as usize, 0) <= bytes as usize;
+        if !has_room || self.is_deleting() {
             return false;
         }
-        let (mut at, mut superseded_since) = (first, None);
+        let (mut offset, mut superseded_since) = (first, None);
         for part in parts {
-            superseded_since = self.superseded.since(at).into_iter().chain(superseded_since).min();
-            self.settled_blocks.remove(&at);
-            self.remove(at, ctx);
-            at += u64::from(part.count);
+            superseded_since = self.superseded.since(offset).into_iter().chain(superseded_since).min();
+            self.settled_blocks.remove(&offset);
+            self.remove(offset, ctx);
+            offset += u64::from(part.count);
         }
         (merged.index, merged.entry_bytes) = (ctx.id.index, ctx.block_bytes);
         (merged.fragment, merged.bytes) = (fragment, bytes);
@@ -160,7 +163,7 @@ impl Shard {
         visits_max: usize,
     ) -> (Vec<SmallBlocks>, Option<(TopicId, u64)>) {
         let mut visits_left = visits_max;
-        let mut all = Vec::new();
+        let mut groups = Vec::new();
         for (id, topic) in self.topics.range(from.map_or(TopicId::new(0), |(topic, _)| topic)..) {
             let from = from.filter(|(topic, _)| topic == id).map_or(0, |(_, first)| first);
             let mut group = MergeGroup::default();
@@ -168,28 +171,28 @@ impl Shard {
                 if visits_left == 0 {
                     // The next search revisits an unfinished group from its start.
                     let next = if group.parts.is_empty() { *first } else { group.first };
-                    return (all, Some((*id, next)));
+                    return (groups, Some((*id, next)));
                 }
                 visits_left -= 1;
-                let fits = block.is_mergeable();
-                if !fits || !group.has_room_for(*first, block) {
-                    all.extend(self.finish_merge_group(*id, std::mem::take(&mut group), parts_min));
+                let is_mergeable = block.is_mergeable();
+                if !is_mergeable || !group.has_room_for(*first, block) {
+                    groups.extend(self.finish_merge_group(*id, std::mem::take(&mut group), parts_min));
                 }
-                if fits {
+                if is_mergeable {
                     group.add(*first, block);
                 }
             }
-            all.extend(self.finish_merge_group(*id, group, parts_min));
+            groups.extend(self.finish_merge_group(*id, group, parts_min));
         }
-        (all, None)
+        (groups, None)
     }
 
     fn finish_merge_group(&self, topic: TopicId, group: MergeGroup, parts_min: usize) -> Option<SmallBlocks> {
         let MergeGroup { first, end, bytes, parts } = group;
         let is_full = end - first >= u64::from(MESSAGES_MAX / 2) || bytes >= BYTES_MAX / 2;
         let parts_min = if is_full { parts_min.min(FULL_PARTS_MIN) } else { parts_min };
-        let enough = parts.len() >= parts_min.max(2);
+        let has_enough = parts.len() >= parts_min.max(2);
         let slices = || self.locate(topic, first, end - first);
-        enough.then(|| SmallBlocks { topic, first, parts, slices: slices(), bytes: u64::from(bytes) })
+        has_enough.then(|| SmallBlocks { topic, first, parts, slices: slices(), bytes: u64::from(bytes) })
     }
 }

@@ -1,9 +1,13 @@
-//! Compaction: replacing a block by copies of its needed messages, so that its log entry can be deleted.
+//! Compaction: replacing a [`Block`] (consecutive messages of a topic in one log entry) by copies of its needed
+//! messages, so that its log entry can be deleted.
 //!
-//! A message is needed while it is unsettled, a dead letter, or the newest of its key. It keeps its whole entry on disk. If less than
-//! half of an entry is needed, the leader reads those messages and proposes copies. Offsets, timestamps and origins stay the same.
+//! A message is needed while it is unsettled, a dead letter, or the newest of its key. A needed message keeps its whole
+//! entry on disk. An entry is *sparse* if less than half of it is needed; the leader then reads the needed messages and
+//! proposes copies. Each range of copies becomes a new block, called a *part*. Offsets, timestamps and origins stay the
+//! same.
 //!
-//! This module tracks the entries that only keys need. [`super::SparseSearch`] finds those with unsettled messages.
+//! This module tracks the sparse entries whose needed messages are all settled and only the newest of their key.
+//! [`super::SparseSearch`] finds the sparse entries with unsettled messages.
 
 pub(super) mod key_index;
 pub(super) mod merge_blocks;
@@ -39,7 +43,7 @@ struct KeyOnlyBlocks {
     bytes: u64,
 }
 
-/// A block in a log entry that is worth compacting, and the messages of it that are still needed.
+/// A block in a log entry that is worth compacting, and the block's messages that are still needed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactableBlock {
     /// The block's topic.
@@ -48,7 +52,7 @@ pub struct CompactableBlock {
     pub first: u64,
     /// Index of the log entry that holds the block.
     pub index: u64,
-    /// The runs of subscriptions that contain its messages, in ascending order.
+    /// The subscriptions' runs that contain messages of this block, in ascending order.
     pub unsettled: Vec<RunRef>,
     /// Locations of the needed messages, in order.
     pub slices: Vec<BlockSlice>,
@@ -82,11 +86,11 @@ impl CompactionIndex {
     fn update_sparse(&mut self, index: u64, blocks: u32) {
         let Some(key_only) = self.key_only.get(&index) else { return };
         let all_key_only = key_only.blocks.len() as u64 == u64::from(blocks);
-        let sparse = all_key_only && key_only.needed_bytes.saturating_mul(2) < key_only.bytes;
+        let is_sparse = all_key_only && key_only.needed_bytes.saturating_mul(2) < key_only.bytes;
         let waste = self.wasted_bytes_in(index);
-        if sparse && self.sparse.insert(index) {
+        if is_sparse && self.sparse.insert(index) {
             self.wasted_bytes += waste;
-        } else if !sparse && self.sparse.remove(&index) {
+        } else if !is_sparse && self.sparse.remove(&index) {
             self.wasted_bytes -= waste;
         }
     }
@@ -99,22 +103,23 @@ impl Topic {
             || block.is_needed_by_backfill(first, self.lowest_backfill_cursor())
     }
 
-    /// Replaces a block by copies of some of its messages, which follow each other from byte `at` of this entry's block on.
-    /// `unsettled` are the block's messages in each run of a subscription.
+    /// Replaces the block at offset `first` in log entry `index` by copies of the messages in `runs`. The copies follow
+    /// each other from `byte_position` of this entry's payloads on. `unsettled` has one range for each subscription run
+    /// that contains messages of the block.
     ///
     /// Returns the number of new blocks: 0 if the block has moved since the leader read it, or if a needed message would be lost.
     pub(crate) fn replace_with_copies(
         &mut self,
         (first, index): (u64, u64),
         (runs, unsettled): (&[RetainedRun], &[MessageRange]),
-        at: u32,
+        byte_position: u32,
         ctx: &mut Context<'_>,
     ) -> u32 {
-        let found = self.blocks.get(&first).filter(|block| block.index == index && !self.is_deleting());
-        let Some(block) = found.filter(|block| !self.must_retain_all(first, block, ctx.now)) else {
+        let current = self.blocks.get(&first).filter(|block| block.index == index && !self.is_deleting());
+        let Some(block) = current.filter(|block| !self.must_retain_all(first, block, ctx.now)) else {
             return 0;
         };
-        let parts = self.build_parts((first, block), (runs, unsettled), at, ctx);
+        let parts = self.build_parts((first, block), (runs, unsettled), byte_position, ctx);
         let Some(parts) = parts.filter(|parts| !parts.is_empty()) else { return 0 };
         let mut superseded_since = self.superseded.since(first);
         if block.unsettled > 0 {
@@ -125,7 +130,7 @@ impl Topic {
         }
         self.remove(first, ctx);
         ctx.changed_topics.insert(self.id);
-        let placed = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+        let part_count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
         for (offset, part) in parts {
             self.mark_block_superseded(
                 offset,
@@ -134,7 +139,7 @@ impl Topic {
             );
             self.insert_part(offset, part, ctx);
         }
-        placed
+        part_count
     }
 
     /// Builds a block for each run that has needed messages, by first offset. `None` if the runs do not cover all
@@ -143,7 +148,7 @@ impl Topic {
         &self,
         (first, block): (u64, &Block),
         (runs, unsettled): (&[RetainedRun], &[MessageRange]),
-        mut at: u32,
+        mut byte_position: u32,
         ctx: &Context<'_>,
     ) -> Option<BTreeMap<u64, Block>> {
         if !runs_fit_block(runs, (first, block.count)) {
@@ -165,10 +170,10 @@ impl Topic {
                     .as_deref()
                     .map(|origin| Box::new(origin.skip(skipped).at_fragment_start())),
                 newest_count: u32::try_from(self.key_index.range(offset, end).count()).ok()?,
-                ..Block::new(at, count, bytes, ctx)
+                ..Block::new(byte_position, count, bytes, ctx)
             };
             parts.insert(offset, part);
-            at = at.saturating_add(bytes);
+            byte_position = byte_position.saturating_add(bytes);
         }
         for &(begin, count) in unsettled {
             let from = *parts.range(..=begin).next_back()?.0;
@@ -178,9 +183,9 @@ impl Topic {
             }
         }
         parts.retain(|_, part| part.unsettled > 0 || part.newest_count > 0);
-        let live: u64 = parts.values().map(|part| part.unsettled).sum();
-        let needed: u32 = parts.values().map(|part| part.newest_count).sum();
-        ((live, needed) == (block.unsettled, block.newest_count)).then_some(parts)
+        let unsettled_count: u64 = parts.values().map(|part| part.unsettled).sum();
+        let newest_count: u32 = parts.values().map(|part| part.newest_count).sum();
+        ((unsettled_count, newest_count) == (block.unsettled, block.newest_count)).then_some(parts)
     }
 
     fn insert_part(&mut self, first: u64, block: Block, ctx: &mut Context<'_>) {
@@ -195,13 +200,13 @@ impl Topic {
 
 /// Whether the runs are in order, do not overlap, lie in the block, and have fragments that can hold them.
 fn runs_fit_block(runs: &[RetainedRun], (first, count): (u64, u32)) -> bool {
-    let (mut at, end) = (first, first + u64::from(count));
+    let (mut next_offset, end) = (first, first + u64::from(count));
     runs.iter().all(|run| {
-        let begins = run.offset >= at;
+        let is_in_order = run.offset >= next_offset;
         let Some(run_end) = run.offset.checked_add(u64::from(run.count)) else { return false };
-        at = run_end;
-        let room = crate::block::fragment_bytes(run.count as usize, 0) <= run.fragment_bytes as usize;
-        begins && run.count > 0 && run_end <= end && room
+        next_offset = run_end;
+        let has_room = crate::block::fragment_bytes(run.count as usize, 0) <= run.fragment_bytes as usize;
+        is_in_order && run.count > 0 && run_end <= end && has_room
     })
 }
 
@@ -214,28 +219,28 @@ impl Shard {
 
     /// Returns the blocks to compact at log time `now`, and the last log entry visited.
     ///
-    /// Visits at most `max` entries, starting behind `after` and wrapping around, so that no entry starves. The blocks
-    /// of an entry are returned all together or not at all.
+    /// Visits at most `entries_max` entries, starting with the first after the log index `after` and wrapping around,
+    /// so that no entry starves. The blocks of an entry are returned all together or not at all.
     #[must_use]
     pub fn compactable_blocks(
         &self,
         after: Option<u64>,
-        max: usize,
+        entries_max: usize,
         now: Millis,
     ) -> (Vec<CompactableBlock>, Option<u64>) {
         let sparse = &self.compaction.sparse;
         let later = sparse.range((after.map_or(Unbounded, Excluded), Unbounded));
-        let before = after.into_iter().flat_map(|after| sparse.range(..=after));
-        let (mut found, mut last) = (Vec::new(), None);
-        for index in later.chain(before).take(max) {
+        let wrapped = after.into_iter().flat_map(|after| sparse.range(..=after));
+        let (mut compactable, mut last) = (Vec::new(), None);
+        for index in later.chain(wrapped).take(entries_max) {
             last = Some(*index);
             let key_only = self.compaction.key_only.get(index).into_iter().flat_map(|r| r.blocks.keys());
             let blocks: Option<Vec<CompactableBlock>> = key_only
                 .map(|(topic, first)| self.compactable_block((*topic, *first), Vec::new(), now))
                 .collect();
-            found.extend(blocks.unwrap_or_default());
+            compactable.extend(blocks.unwrap_or_default());
         }
-        (found, last)
+        (compactable, last)
     }
 
     /// Returns up to `max` blocks that prevent the removal of tombstones that have expired at `now`. They are worth
@@ -243,9 +248,9 @@ impl Shard {
     #[must_use]
     pub fn blocks_delaying_tombstones(&self, max: usize, now: Millis) -> Vec<CompactableBlock> {
         let topics = self.compacted_topics.iter().filter_map(|id| self.topics.get(id));
-        let stale = topics
+        let delaying = topics
             .flat_map(|topic| topic.blocks_delaying_tombstones(now).map(move |first| (topic.id, first)));
-        stale
+        delaying
             .filter_map(|(topic, first)| self.compactable_block((topic, first), Vec::new(), now))
             .take(max)
             .collect()
@@ -258,15 +263,16 @@ impl Shard {
         unsettled: Vec<RunRef>,
         now: Millis,
     ) -> Option<CompactableBlock> {
-        let state = self.topics.get(&topic)?;
-        let block = state.blocks.get(&first).filter(|block| !state.must_retain_all(first, block, now))?;
+        let topic_state = self.topics.get(&topic)?;
+        let block =
+            topic_state.blocks.get(&first).filter(|block| !topic_state.must_retain_all(first, block, now))?;
         let mut needed = self.unsettled_in((topic, first), &unsettled)?;
         // The size of the copies is not known yet. Requiring room for twice their share avoids most proposals that would fail.
         self.backlogs_after_copy((topic, first), &unsettled, |(begin, count)| {
             2 * block.byte_share(begin - first, count)
         })?;
         needed.extend(
-            state.key_index.range(first, first + u64::from(block.count)).map(|(offset, _)| (offset, 1)),
+            topic_state.key_index.range(first, first + u64::from(block.count)).map(|(offset, _)| (offset, 1)),
         );
         let needed = Some(union(needed)).filter(|needed| !needed.is_empty())?;
         let slices = needed.iter().flat_map(|(offset, count)| self.locate(topic, *offset, *count)).collect();
@@ -294,17 +300,17 @@ impl Shard {
 
     /// Builds from scratch the index that [`Self::update_compaction_index`] maintains incrementally.
     pub(super) fn rebuild_compaction_index(&self) -> CompactionIndex {
-        let mut fresh = CompactionIndex::default();
+        let mut rebuilt = CompactionIndex::default();
         for topic in self.topics.values().filter(|topic| !topic.key_index.is_empty()) {
             for (first, block) in topic.blocks.iter().filter(|(_, block)| block.is_key_only()) {
                 let sizes = (block.newest_bytes(), u64::from(block.entry_bytes));
-                fresh.update_block(block.index, (topic.id, *first), Some(sizes));
+                rebuilt.update_block(block.index, (topic.id, *first), Some(sizes));
             }
         }
-        let entries: Vec<u64> = fresh.key_only.keys().copied().collect();
+        let entries: Vec<u64> = rebuilt.key_only.keys().copied().collect();
         entries.iter().for_each(|index| {
-            fresh.update_sparse(*index, self.blocks_per_entry.get(index).copied().unwrap_or(0))
+            rebuilt.update_sparse(*index, self.blocks_per_entry.get(index).copied().unwrap_or(0))
         });
-        fresh
+        rebuilt
     }
 }

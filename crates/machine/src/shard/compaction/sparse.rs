@@ -1,8 +1,9 @@
 //! Finds sparse log entries: entries that stay on disk for a few unsettled messages or dead letters.
 //!
-//! A block counts its unsettled messages, but does not know which they are; an index of them would slow down every ack. So the
-//! leader searches the blocks and the subscriptions from time to time, and names the runs that it found in its proposal. Replicas
-//! check that those runs still add up to the block's count.
+//! A [`Block`] (consecutive messages of a topic in one entry) counts its unsettled messages, but does not know which
+//! they are; an index of them would slow down every ack. So the leader periodically searches the blocks and the
+//! subscriptions' *runs* (consecutive messages in the same state), and names the runs that it found in its proposal.
+//! Replicas check that the named runs still add up to the block's count.
 
 use crate::op::{RunLocation, RunRef};
 use crate::shard::subscription::Run;
@@ -37,6 +38,7 @@ enum Phase {
     Results,
 }
 
+/// The blocks of one log entry that the search has visited so far.
 #[derive(Debug, Default)]
 struct Candidate {
     blocks: Vec<BlockId>,
@@ -45,8 +47,8 @@ struct Candidate {
 }
 
 impl SparseSearch {
-    /// Searches entries whose messages were stored no later than `stored_until`, and of which more than half, and at least
-    /// `waste_bytes_min` bytes, are not needed.
+    /// Creates a search for entries whose messages were stored no later than `stored_until`. More than half of an
+    /// entry's bytes, and at least `waste_bytes_min`, must be unneeded.
     #[must_use]
     pub fn new(stored_until: Millis, waste_bytes_min: u64) -> Self {
         Self {
@@ -102,7 +104,10 @@ impl SparseSearch {
             entry.blocks.push((topic.id, first));
             entry.needed_bytes += needed_bytes;
             entry.has_unsettled |= block.unsettled > 0;
-            if shard.blocks_per_entry.get(&block.index).is_some_and(|all| entry.blocks.len() < *all as usize)
+            if shard
+                .blocks_per_entry
+                .get(&block.index)
+                .is_some_and(|total| entry.blocks.len() < *total as usize)
             {
                 self.incomplete.insert(block.index, entry);
             } else if entry.has_unsettled && is_sparse(entry.needed_bytes) {
@@ -118,14 +123,14 @@ impl SparseSearch {
         for (&id, subscription) in shard.subscriptions.range(from.subscription..) {
             let first = if id == from.subscription { from.location } else { RunLocation::Queued(0) };
             for (location, Run { topic, offset, count, .. }) in subscription.runs_from(first) {
-                let found = RunRef { subscription: id, location };
+                let run_ref = RunRef { subscription: id, location };
                 if visits >= visits_max {
-                    return Phase::Runs(found);
+                    return Phase::Runs(run_ref);
                 }
                 visits += 1;
                 let first_block = shard.topics.get(&topic).map_or(offset, |topic| topic.block_start(offset));
                 for (_, runs) in self.runs.range_mut((topic, first_block)..(topic, offset + count)) {
-                    runs.push(found);
+                    runs.push(run_ref);
                     visits += 1;
                 }
             }
@@ -160,8 +165,8 @@ impl Shard {
             .then_some(unsettled)
     }
 
-    /// The backlog bytes that subscriptions with a limit in bytes will have when a block is replaced by copies. `weigh_copy` returns
-    /// the bytes of the copies of some messages.
+    /// The backlog bytes that subscriptions with a byte limit will have when a block is replaced by copies.
+    /// `copy_bytes` returns the size of the copies of a range of messages.
     ///
     /// A message's size is its share of its block, so a copy can count for a different size. `None` if that would take
     /// a subscription beyond its limit, where it would drop messages.
@@ -169,7 +174,7 @@ impl Shard {
         &self,
         id: BlockId,
         runs: &[RunRef],
-        weigh_copy: impl Fn(MessageRange) -> u64,
+        copy_bytes: impl Fn(MessageRange) -> u64,
     ) -> Option<BTreeMap<SubscriptionId, u64>> {
         let block = self.topics.get(&id.0)?.blocks.get(&id.1)?;
         let mut backlogs = BTreeMap::new();
@@ -181,7 +186,7 @@ impl Shard {
             let bytes = backlogs.entry(subscription.id).or_insert(subscription.backlog_bytes);
             *bytes = bytes
                 .saturating_sub(block.byte_share(begin - id.1, count))
-                .saturating_add(weigh_copy((begin, count)));
+                .saturating_add(copy_bytes((begin, count)));
         }
         let fits = |(id, bytes): (&SubscriptionId, &u64)| {
             let allowed = |s: &Subscription| s.config.backlog.bytes_max.max(Some(s.backlog_bytes));
@@ -191,10 +196,11 @@ impl Shard {
     }
 
     /// The messages of a block that lie in a run. `None` if the run no longer exists or lies outside the block.
-    fn overlap(&self, (topic, first): BlockId, block: &Block, named: &RunRef) -> Option<MessageRange> {
-        let (place, run) = self.subscriptions.get(&named.subscription)?.runs_from(named.location).next()?;
+    fn overlap(&self, (topic, first): BlockId, block: &Block, run_ref: &RunRef) -> Option<MessageRange> {
+        let (location, run) =
+            self.subscriptions.get(&run_ref.subscription)?.runs_from(run_ref.location).next()?;
         let (begin, end) =
             (run.offset.max(first), (run.offset + run.count).min(first + u64::from(block.count)));
-        (place == named.location && run.topic == topic && begin < end).then(|| (begin, end - begin))
+        (location == run_ref.location && run.topic == topic && begin < end).then(|| (begin, end - begin))
     }
 }

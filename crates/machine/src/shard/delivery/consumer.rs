@@ -1,4 +1,5 @@
-//! A consumer that is attached to a subscription: its credit, its priority and the leases that it holds.
+//! A consumer that is attached to a subscription: its credit, its priority and the leases that it holds. To *grant*
+//! messages is to lease them to a consumer.
 
 use crate::op::ConsumerIdentity;
 use crate::rows::RowKey;
@@ -6,7 +7,7 @@ use quorate_types::{ConsumerId, NodeId, SubscriptionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The messages that a consumer was granted since it last held none.
+/// How many messages a consumer has held at once since it last held none.
 ///
 /// A crash or an expired lease can be blamed on a message only if the consumer held no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

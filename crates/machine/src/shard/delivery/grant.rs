@@ -2,7 +2,8 @@
 //! ends.
 //!
 //! A message that has no attempts left is *isolated*: it is granted alone to an idle consumer, so that a crash or a
-//! timeout can be attributed to it.
+//! timeout can be attributed to it. A consumer is *idle* if it holds no message. A *run* is a range of consecutive
+//! messages in the same state.
 
 use super::consumer::{Consumer, Holding};
 use super::requeue::LeaseEndReason;
@@ -51,9 +52,9 @@ impl Shard {
             |front: &u64| subscription.ready.get(front).is_some_and(|run| self.is_deleting(run.topic));
         let Some(front) = front.filter(|front| !is_deleted(front)) else { return false };
         let idle = idle.get_or_insert_with(|| self.idle_consumers(subscription).into_iter());
-        let Some(next) = idle.find(|consumer| self.is_idle(*consumer)) else { return false };
+        let Some(consumer_id) = idle.find(|consumer| self.is_idle(*consumer)) else { return false };
         let (Some(subscription), Some(consumer)) =
-            (self.subscriptions.get_mut(&id), self.consumers.get_mut(&next))
+            (self.subscriptions.get_mut(&id), self.consumers.get_mut(&consumer_id))
         else {
             return false;
         };
@@ -62,12 +63,12 @@ impl Shard {
 
     /// Consumers that hold no message and may be granted one, in round-robin order.
     fn idle_consumers(&self, subscription: &Subscription) -> Vec<ConsumerId> {
-        let mut eligible_consumer_count = match subscription.config.kind.has_single_active_consumer() {
+        let mut candidates = match subscription.config.kind.has_single_active_consumer() {
             true => Vec::from_iter(grantable_active_consumer(subscription, &self.consumers)),
-            false => subscription.with_credit.levels(subscription.last_served).concat(),
+            false => subscription.with_credit.priority_groups(subscription.last_served).concat(),
         };
-        eligible_consumer_count.retain(|consumer| self.is_idle(*consumer));
-        eligible_consumer_count
+        candidates.retain(|consumer| self.is_idle(*consumer));
+        candidates
     }
 
     pub(crate) fn is_idle(&self, consumer: ConsumerId) -> bool {
@@ -89,7 +90,7 @@ impl Shard {
     fn eligible_consumer_count(&self, subscription: &Subscription) -> u64 {
         match subscription.config.kind.has_single_active_consumer() {
             true => u64::from(grantable_active_consumer(subscription, &self.consumers).is_some()),
-            false => subscription.with_credit.count() as u64,
+            false => subscription.with_credit.top_priority_count() as u64,
         }
     }
 
@@ -97,19 +98,21 @@ impl Shard {
     /// Returns whether the pass can continue.
     fn grant_share(&mut self, id: SubscriptionId, turns: u64, ctx: &mut Context<'_>) -> bool {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-        let next = match subscription.config.kind.has_single_active_consumer() {
+        let consumer_id = match subscription.config.kind.has_single_active_consumer() {
             true => grantable_active_consumer(subscription, &self.consumers),
             false => subscription.with_credit.next(subscription.last_served),
         };
-        let Some(next) = next else { return false };
-        let Some(free) = self.consumers.get(&next).map(Consumer::available_credit) else { return false };
-        let mut remaining = subscription.counters.ready.div_ceil(turns).min(free);
+        let Some(consumer_id) = consumer_id else { return false };
+        let Some(credit) = self.consumers.get(&consumer_id).map(Consumer::available_credit) else {
+            return false;
+        };
+        let mut remaining = subscription.counters.ready.div_ceil(turns).min(credit);
         while remaining > 0 {
             if !self.purge_deleted_front(id, ctx) {
                 return false;
             }
             let (Some(subscription), Some(consumer)) =
-                (self.subscriptions.get_mut(&id), self.consumers.get_mut(&next))
+                (self.subscriptions.get_mut(&id), self.consumers.get_mut(&consumer_id))
             else {
                 return false;
             };
@@ -161,8 +164,8 @@ impl Shard {
             if simulation::bug_enabled("leases of a detached consumer are dropped") {
                 continue;
             }
-            let sent = written.saturating_sub(lease.granted_before);
-            self.requeue((subscription, position), &lease, sent, LeaseEndReason::Detached, ctx);
+            let sent_count = written.saturating_sub(lease.granted_before);
+            self.requeue((subscription, position), &lease, sent_count, LeaseEndReason::Detached, ctx);
         }
         // Remove the consumer last, because `requeue` checks how many messages it held.
         self.consumers.remove(&id);

@@ -1,5 +1,6 @@
-//! Granting in key-shared subscriptions. While a consumer holds a message, all other messages with the same key go only
-//! to that consumer.
+//! Granting (leasing messages to consumers) in key-shared subscriptions. While a consumer holds a message, all other
+//! messages with the same key go only to that consumer. Messages are granted in *runs*: consecutive messages with the
+//! same key.
 
 use super::grant::lease_run;
 use crate::shard::{Context, Shard, Subscription};
@@ -11,10 +12,11 @@ impl Shard {
     pub(crate) fn grant_by_key(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
         while let Some(subscription) = self.subscriptions.get(&id) {
             let ready_before = subscription.counters.ready;
-            for mut same_priority in subscription.with_credit.levels(subscription.last_served) {
+            for mut same_priority in subscription.with_credit.priority_groups(subscription.last_served) {
                 while !same_priority.is_empty() {
-                    let share = same_priority.len() as u64;
-                    same_priority.retain(|consumer| self.grant_run_by_key(id, *consumer, share, ctx));
+                    let consumer_count = same_priority.len() as u64;
+                    same_priority
+                        .retain(|consumer| self.grant_run_by_key(id, *consumer, consumer_count, ctx));
                 }
             }
             // Busy consumers stop at a message that must be delivered alone. They continue once an idle consumer has taken it.
@@ -26,18 +28,19 @@ impl Shard {
         }
     }
 
-    /// Grants a consumer one run, limited by its credit. A run without a key is divided among `share` consumers.
+    /// Grants a consumer one run, limited by its credit. A run without a key is divided among `consumer_count`
+    /// consumers.
     /// Returns whether the consumer may be granted more.
     fn grant_run_by_key(
         &mut self,
         id: SubscriptionId,
-        next: ConsumerId,
-        share: u64,
+        consumer_id: ConsumerId,
+        consumer_count: u64,
         ctx: &mut Context<'_>,
     ) -> bool {
         loop {
             let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-            let Some(position) = subscription.keys.next_grantable(next) else { return false };
+            let Some(position) = subscription.keys.next_grantable(consumer_id) else { return false };
             let Some(run) = subscription.ready.get(&position).copied() else { return false };
             if self.deleting_topics.contains(&run.topic) {
                 if !self.purge_ready(id, position, run.count, ctx) {
@@ -45,13 +48,13 @@ impl Shard {
                 }
                 continue;
             }
-            let Some(consumer) = self.consumers.get_mut(&next) else { return false };
+            let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
             let max = if subscription.must_isolate(position) {
                 u64::from(consumer.outstanding == 0)
             } else if run.label.key.is_some() {
                 consumer.available_credit()
             } else {
-                run.count.div_ceil(share).min(consumer.available_credit())
+                run.count.div_ceil(consumer_count).min(consumer.available_credit())
             };
             return max > 0
                 && lease_run(subscription, consumer, (position, max), ctx) > 0
@@ -61,9 +64,9 @@ impl Shard {
 
     /// Whether a consumer with credit could be granted a message now.
     pub(crate) fn can_grant_by_key(&self, subscription: &Subscription) -> bool {
-        subscription.with_credit.levels(None).into_iter().flatten().any(|consumer| {
-            let next = subscription.keys.next_grantable(consumer);
-            next.is_some_and(|next| !subscription.must_isolate(next) || self.is_idle(consumer))
+        subscription.with_credit.priority_groups(None).into_iter().flatten().any(|consumer| {
+            let position = subscription.keys.next_grantable(consumer);
+            position.is_some_and(|next| !subscription.must_isolate(next) || self.is_idle(consumer))
         })
     }
 }

@@ -1,10 +1,11 @@
 //! Key affinity in key-shared subscriptions: tracks which consumer may receive which key.
 //!
-//! Messages with the same key are granted in order. While a consumer holds one of them, the others go only to that
-//! consumer. A failed message in backoff blocks later messages with its key, but no others. An index has the first
-//! grantable run of each key, so a grant never visits keys that have nothing for its consumer.
+//! Messages with the same key are *granted* (leased) in order. While a consumer holds one of them, the others go only
+//! to that consumer, the key's *holder*. A failed message in backoff blocks later messages with its key, but no others.
+//! An index has the first grantable *run* (consecutive messages) of each key, so a grant never visits keys that have
+//! nothing for its consumer.
 //!
-//! The owner of a key is derived from the leases, so no table of owners has to be stored, rebalanced or limited.
+//! The holder of a key is derived from the leases, so no table of holders has to be stored, rebalanced or limited.
 
 use crate::message::options::KeyHash;
 use quorate_types::{ConsumerId, simulation};
@@ -15,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct KeyAffinity {
     keys: BTreeMap<KeyHash, KeyState>,
     /// Runs that any consumer may be granted: the first of each key that no consumer holds, and all runs without a key.
-    open: BTreeSet<u64>,
+    unclaimed: BTreeSet<u64>,
     /// For each consumer, the first ready run of each key that it holds.
-    held: BTreeMap<ConsumerId, BTreeSet<u64>>,
+    by_holder: BTreeMap<ConsumerId, BTreeSet<u64>>,
     /// The first requeued position of each key since the last [`Self::take_out_of_order`]. Later leases of the key must
     /// be revoked.
     requeued: BTreeMap<KeyHash, u64>,
@@ -31,7 +32,7 @@ struct KeyState {
     /// Requeued runs that wait for their backoff to end.
     delayed: BTreeSet<u64>,
     holder: Option<ConsumerId>,
-    /// The key's current entry in `open` (no consumer) or `held`.
+    /// The key's current entry in `unclaimed` (if it has no holder) or in `by_holder`.
     indexed: Option<(Option<ConsumerId>, u64)>,
 }
 
@@ -39,9 +40,9 @@ impl KeyState {
     /// The key's holder, if any, and the position of its first ready run. `None` if no run can be granted.
     fn index_entry(&self) -> Option<(Option<ConsumerId>, u64)> {
         let first = *self.ready.first()?;
-        let held_back = self.delayed.first().is_some_and(|waiting| *waiting < first);
+        let is_blocked = self.delayed.first().is_some_and(|waiting| *waiting < first);
         let holder = self.holder.filter(|_| !simulation::bug_enabled("two consumers share a key"));
-        (!held_back).then_some((holder, first))
+        (!is_blocked).then_some((holder, first))
     }
 
     fn is_empty(&self) -> bool {
@@ -56,7 +57,7 @@ impl KeyAffinity {
                 state.ready.insert(position);
             });
         } else {
-            self.open.insert(position);
+            self.unclaimed.insert(position);
         }
     }
 
@@ -66,7 +67,7 @@ impl KeyAffinity {
                 state.ready.remove(&position);
             });
         } else {
-            self.open.remove(&position);
+            self.unclaimed.remove(&position);
         }
     }
 
@@ -124,41 +125,42 @@ impl KeyAffinity {
 
     /// Position of the first run that the consumer may be granted.
     pub(crate) fn next_grantable(&self, consumer: ConsumerId) -> Option<u64> {
-        let own = self.held.get(&consumer).and_then(BTreeSet::first);
-        own.into_iter().chain(self.open.first()).min().copied()
+        let first_held = self.by_holder.get(&consumer).and_then(BTreeSet::first);
+        first_held.into_iter().chain(self.unclaimed.first()).min().copied()
     }
 
+    /// Applies `change` to the state of a key, and moves the key's index entry to match.
     fn change(&mut self, key: KeyHash, change: impl FnOnce(&mut KeyState)) {
         let state = self.keys.entry(key).or_default();
         change(state);
-        let (before, after) = (state.indexed, state.index_entry());
-        state.indexed = after;
+        let (old_entry, new_entry) = (state.indexed, state.index_entry());
+        state.indexed = new_entry;
         if state.is_empty() {
             self.keys.remove(&key);
         }
-        if before == after {
+        if old_entry == new_entry {
             return;
         }
-        match before {
+        match old_entry {
             Some((Some(consumer), position)) => {
-                if let Some(held) = self.held.get_mut(&consumer) {
-                    held.remove(&position);
-                    if held.is_empty() {
-                        self.held.remove(&consumer);
+                if let Some(positions) = self.by_holder.get_mut(&consumer) {
+                    positions.remove(&position);
+                    if positions.is_empty() {
+                        self.by_holder.remove(&consumer);
                     }
                 }
             }
             Some((None, position)) => {
-                self.open.remove(&position);
+                self.unclaimed.remove(&position);
             }
             None => {}
         }
-        match after {
+        match new_entry {
             Some((Some(consumer), position)) => {
-                self.held.entry(consumer).or_default().insert(position);
+                self.by_holder.entry(consumer).or_default().insert(position);
             }
             Some((None, position)) => {
-                self.open.insert(position);
+                self.unclaimed.insert(position);
             }
             None => {}
         }

@@ -26,7 +26,8 @@ pub(crate) enum LeaseEndReason {
 }
 
 impl Shard {
-    /// Returns the messages of an ended lease to their positions. The attempt counts for the first `sent` of them.
+    /// Returns the messages of an ended lease to their positions. Only the first `sent_count` of them use up a delivery
+    /// attempt.
     ///
     /// After its last attempt a message is dead-lettered, but only if it caused the failure. Otherwise it is delivered
     /// once more, alone.
@@ -34,12 +35,12 @@ impl Shard {
         &mut self,
         (id, position): (SubscriptionId, u64),
         lease: &Lease,
-        sent: u64,
+        sent_count: u64,
         reason: LeaseEndReason,
         ctx: &mut Context<'_>,
     ) {
-        let sent = sent.min(lease.count);
-        let (failed, unsent) = (lease.part(0, sent), lease.part(sent, lease.count - sent));
+        let sent_count = sent_count.min(lease.count);
+        let (failed, unsent) = (lease.part(0, sent_count), lease.part(sent_count, lease.count - sent_count));
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         // Messages of a deleted topic, and leases from before a seek, are about to be purged and must not be
         // dead-lettered.
@@ -52,11 +53,11 @@ impl Shard {
             LeaseEndReason::OutOfOrder => false,
         };
         let is_last = subscription.config.is_last_attempt(lease.attempt) && caused_failure && !will_be_purged;
-        if subscription.config.kind.has_sticky_keys() && (sent == 0 || !is_last) {
+        if subscription.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
             subscription.keys.record_requeue(lease.label.key, position);
         }
-        if sent > 0 && !is_last {
-            subscription.counters.redelivered += sent;
+        if sent_count > 0 && !is_last {
+            subscription.counters.redelivered += sent_count;
             let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
             let run = to_ready_run(&failed, lease.attempt.saturating_sub(uncounted));
             let delay = match reason {
@@ -73,13 +74,13 @@ impl Shard {
                 subscription.put_delayed(position, DelayedRun { run, due: ctx.now.after(delay) }, ctx);
             }
         }
-        if sent < lease.count {
+        if sent_count < lease.count {
             simulation::reached("unsent grant requeued");
             let run = to_ready_run(&unsent, lease.attempt.saturating_sub(1));
-            subscription.put_ready(position + sent, run, ctx);
+            subscription.put_ready(position + sent_count, run, ctx);
         }
         ctx.touch_subscription(id);
-        if sent > 0 && is_last {
+        if sent_count > 0 && is_last {
             simulation::reached("last attempt failed");
             self.dead_letter_or_drop((id, position), &failed, DeathReason::MaxAttempts, ctx);
         }

@@ -15,6 +15,7 @@ pub(crate) struct Rank {
 }
 
 impl Consumer {
+    /// The consumer's place in the standby order. The lowest rank is the active consumer.
     pub(crate) fn rank(&self) -> Rank {
         Rank { priority: Reverse(self.priority), attach_order: self.attach_order, consumer: self.id }
     }
@@ -44,12 +45,12 @@ impl RoundRobin {
 
     /// The consumers grouped by priority, highest first. Each group starts with the consumer whose turn follows
     /// `last_served`.
-    pub(crate) fn levels(&self, last_served: Option<ConsumerId>) -> Vec<Vec<ConsumerId>> {
-        let mut levels: Vec<(Reverse<i32>, Vec<ConsumerId>)> = Vec::new();
+    pub(crate) fn priority_groups(&self, last_served: Option<ConsumerId>) -> Vec<Vec<ConsumerId>> {
+        let mut groups: Vec<(Reverse<i32>, Vec<ConsumerId>)> = Vec::new();
         for (priority, id) in &self.0 {
-            match levels.last_mut() {
-                Some((same, ids)) if same == priority => ids.push(*id),
-                _ => levels.push((*priority, vec![*id])),
+            match groups.last_mut() {
+                Some((level, ids)) if level == priority => ids.push(*id),
+                _ => groups.push((*priority, vec![*id])),
             }
         }
         let in_turn = |(_, mut ids): (_, Vec<ConsumerId>)| {
@@ -57,11 +58,11 @@ impl RoundRobin {
             ids.rotate_left(first.unwrap_or(0));
             ids
         };
-        levels.into_iter().map(in_turn).collect()
+        groups.into_iter().map(in_turn).collect()
     }
 
     /// Number of consumers with the highest priority. Takes constant time if all priorities are equal.
-    pub(crate) fn count(&self) -> usize {
+    pub(crate) fn top_priority_count(&self) -> usize {
         match (self.0.first(), self.0.last()) {
             (Some((highest, _)), Some((lowest, _))) if highest != lowest => {
                 self.0.iter().take_while(|(priority, _)| priority == highest).count()
@@ -73,8 +74,8 @@ impl RoundRobin {
     /// The consumer with the highest priority whose turn follows `last_served`.
     pub(crate) fn next(&self, last_served: Option<ConsumerId>) -> Option<ConsumerId> {
         let first = *self.0.first()?;
-        let after = |last_served| self.0.range((Excluded((first.0, last_served)), Unbounded)).next();
-        let next = last_served.and_then(after).filter(|(priority, _)| *priority == first.0);
+        let next_after = |last_served| self.0.range((Excluded((first.0, last_served)), Unbounded)).next();
+        let next = last_served.and_then(next_after).filter(|(priority, _)| *priority == first.0);
         Some(next.unwrap_or(&first).1)
     }
 }
@@ -97,7 +98,7 @@ mod tests {
         let next = |turns: &RoundRobin, last_served: Option<u64>| {
             turns.next(last_served.map(|number| consumer(number, 0).id)).map(|id| id.number)
         };
-        assert_eq!(turns.count(), 2);
+        assert_eq!(turns.top_priority_count(), 2);
         assert_eq!(
             [None, Some(1), Some(2), Some(3), Some(4)].map(|s| next(&turns, s)),
             [2, 2, 3, 2, 2].map(Some)
@@ -106,14 +107,14 @@ mod tests {
             levels.iter().map(|ids| ids.iter().map(|id| id.number).collect()).collect()
         };
         let last_served = Some(consumer(2, 0).id);
-        assert_eq!(numbers(turns.levels(None)), [vec![2, 3], vec![1], vec![4]]);
-        assert_eq!(numbers(turns.levels(last_served)), [vec![3, 2], vec![1], vec![4]]);
+        assert_eq!(numbers(turns.priority_groups(None)), [vec![2, 3], vec![1], vec![4]]);
+        assert_eq!(numbers(turns.priority_groups(last_served)), [vec![3, 2], vec![1], vec![4]]);
         turns.remove(&all[1]);
         turns.remove(&all[2]);
-        assert_eq!((turns.count(), next(&turns, Some(3))), (1, Some(1)));
+        assert_eq!((turns.top_priority_count(), next(&turns, Some(3))), (1, Some(1)));
         turns.remove(&all[0]);
-        assert_eq!((turns.count(), next(&turns, Some(3))), (1, Some(4)));
+        assert_eq!((turns.top_priority_count(), next(&turns, Some(3))), (1, Some(4)));
         turns.clear();
-        assert_eq!((turns.count(), next(&turns, Some(3))), (0, None));
+        assert_eq!((turns.top_priority_count(), next(&turns, Some(3))), (0, None));
     }
 }

@@ -1,4 +1,5 @@
-//! Peeking: lists the messages of a subscription without leasing them.
+//! Peeking: lists the messages of a subscription without leasing them. Messages are listed in *runs*: consecutive
+//! messages in the same state.
 
 use crate::message::provenance::DeathReason;
 use crate::op_error::{Invalid, OpError};
@@ -105,31 +106,31 @@ impl Shard {
         if states.dead && states != PeekStates::DEAD {
             return Err(Invalid::PeekDeadWithOthers.into());
         }
-        let (mut runs, mut at, mut remaining) = (Vec::new(), from, limit);
+        let (mut runs, mut position, mut remaining) = (Vec::new(), from, limit);
         let Some(subscription) = self.subscriptions.get(&id) else {
             return Ok(PeekPage { runs, next: None });
         };
         for _ in 0..RUNS_MAX {
-            let Some(mut run) = self.next_peeked(subscription, at, states) else {
+            let Some(mut run) = self.next_peeked(subscription, position, states) else {
                 return Ok(PeekPage { runs, next: None });
             };
             if remaining == 0 {
                 return Ok(PeekPage { runs, next: Some(run.position) });
             }
-            at = run.position.saturating_add(run.count);
+            position = run.position.saturating_add(run.count);
             if self.is_deleting(run.topic) {
                 continue;
             }
             if run.count > remaining {
-                (run.count, at) = (remaining, run.position.saturating_add(remaining));
+                (run.count, position) = (remaining, run.position.saturating_add(remaining));
             }
             remaining -= run.count;
             runs.push(run);
         }
-        Ok(PeekPage { runs, next: Some(at) })
+        Ok(PeekPage { runs, next: Some(position) })
     }
 
-    /// The first messages at `from` or after it that are in one of the states.
+    /// The first run of messages at or after position `from` that is in one of `states`.
     fn next_peeked(&self, subscription: &Subscription, from: u64, states: PeekStates) -> Option<PeekedRun> {
         if states.dead {
             let (number, dead_run) = subscription.dead_letters.next_in(from, u64::MAX)?;
@@ -145,14 +146,15 @@ impl Shard {
             .delayed
             .then(|| first_run_from(&subscription.delayed, |d| d.run.count, unleased_from))
             .flatten();
-        let found = [
-            ready.map(|(at, skip, run)| self.peek_run((at, skip), run, PeekedState::Ready)),
-            leased.map(|(at, skip, lease)| self.peek_lease((at, skip), lease)),
-            delayed.map(|(at, skip, delayed)| self.peek_delayed((at, skip), delayed)),
+        let candidates = [
+            ready.map(|(position, skip, run)| self.peek_run((position, skip), run, PeekedState::Ready)),
+            leased.map(|(position, skip, lease)| self.peek_lease((position, skip), lease)),
+            delayed.map(|(position, skip, delayed)| self.peek_delayed((position, skip), delayed)),
         ];
-        found.into_iter().flatten().flatten().min_by_key(|run| run.position)
+        candidates.into_iter().flatten().flatten().min_by_key(|run| run.position)
     }
 
+    /// Describes `run` without its first `skip` messages. `position` is that of the first remaining message.
     pub(crate) fn peek_run(
         &self,
         (position, skip): (u64, u64),
@@ -198,8 +200,8 @@ impl Shard {
 /// The first run with messages at or after `from`: the position of the first such message, how many messages of the run
 /// precede it, and the run.
 fn first_run_from<T>(map: &BTreeMap<u64, T>, count: impl Fn(&T) -> u64, from: u64) -> Option<(u64, u64, &T)> {
-    let before = map.range(..from).next_back().filter(|(first, entry)| *first + count(entry) > from);
-    before
+    let overlapping = map.range(..from).next_back().filter(|(first, entry)| *first + count(entry) > from);
+    overlapping
         .map(|(first, entry)| (from, from - first, entry))
         .or_else(|| map.range(from..).next().map(|(first, entry)| (*first, 0, entry)))
 }

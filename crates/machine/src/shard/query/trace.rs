@@ -7,7 +7,7 @@ use crate::shard::{Shard, Subscription};
 use quorate_types::{Selector, SubscriptionName, TopicId};
 use std::collections::BTreeMap;
 
-/// The most runs that one trace visits across all subscriptions, to bound its cost.
+/// The most runs (ranges of messages in one state) that one trace visits across all subscriptions, to bound its cost.
 const RUNS_MAX: u32 = 100_000;
 
 /// The state of a traced message in one subscription.
@@ -40,26 +40,26 @@ impl Shard {
         (subject, headers): (&str, &[(&str, &[u8])]),
         outcomes: &[FinishedRun],
     ) -> Vec<TraceRoute> {
-        let Some(state) = self.topics.get(&topic).filter(|topic| !topic.is_deleting()) else {
+        let Some(topic_state) = self.topics.get(&topic).filter(|topic| !topic.is_deleting()) else {
             return Vec::new();
         };
-        let block = state.blocks_in(offset, offset.saturating_add(1)).next().map(|(_, block)| block);
+        let block = topic_state.blocks_in(offset, offset.saturating_add(1)).next().map(|(_, block)| block);
         // The routing subject of a dead letter is the name of the subscription that dead-lettered it.
         let origin = block.and_then(|block| block.origin.as_deref());
         let death = origin.and_then(|origin| origin.provenance.death());
         let subject = death.map_or(subject, |death| death.subscription.as_str());
-        let is_live = block.is_some_and(|block| block.unsettled > 0);
+        let has_unsettled = block.is_some_and(|block| block.unsettled > 0);
         let mut visits_left = RUNS_MAX;
         let names =
             self.subscription_names.iter().filter_map(|(n, id)| Some((n, self.subscriptions.get(id)?)));
         let route = |(name, subscription): (&SubscriptionName, &Subscription)| {
-            let (unsettled, is_complete) = match is_live {
+            let (unsettled, is_complete) = match has_unsettled {
                 true => self.find_occurrences(subscription, (topic, offset), &mut visits_left),
                 false => (Vec::new(), true),
             };
-            let own = outcomes.iter().filter(|outcomes| outcomes.subscription == subscription.id);
-            let outcomes: Vec<FinishedRun> = own.copied().collect();
-            let bindings = state.bindings.get(&subscription.id);
+            let matching = outcomes.iter().filter(|outcomes| outcomes.subscription == subscription.id);
+            let outcomes: Vec<FinishedRun> = matching.copied().collect();
+            let bindings = topic_state.bindings.get(&subscription.id);
             if bindings.is_none() && unsettled.is_empty() && outcomes.is_empty() && is_complete {
                 return None;
             }
@@ -69,7 +69,10 @@ impl Shard {
             Some(TraceRoute {
                 subscription: name.clone(),
                 selectors: selectors.map(|(selector, _)| selector.clone()).collect(),
-                awaits_backfill: state.backfills.get(&subscription.id).is_some_and(|at| at.cursor <= offset),
+                awaits_backfill: topic_state
+                    .backfills
+                    .get(&subscription.id)
+                    .is_some_and(|backfill| backfill.cursor <= offset),
                 unsettled,
                 outcomes,
                 is_complete,
@@ -85,35 +88,36 @@ impl Shard {
         (topic, offset): (TopicId, u64),
         visits_left: &mut u32,
     ) -> (Vec<PeekedRun>, bool) {
-        let mut found = Vec::new();
+        let mut occurrences = Vec::new();
         let mut next = subscription.next_run_start(0);
         while let Some(position) = next {
             let Some(run) = subscription.run_at(position) else { break };
             if *visits_left == 0 {
-                return (found, false);
+                return (occurrences, false);
             }
             *visits_left -= 1;
             let end = run.offset.saturating_add(run.count);
             if run.topic == topic && (run.offset..end).contains(&offset) {
-                let at = position + (offset - run.offset);
-                let is_not_purged = at >= subscription.purge_end(run.is_leased);
+                let message_position = position + (offset - run.offset);
+                let is_not_purged = message_position >= subscription.purge_end(run.is_leased);
                 let peeked = self.peek_at(subscription, position, offset - run.offset);
-                found.extend(peeked.filter(|_| is_not_purged));
+                occurrences.extend(peeked.filter(|_| is_not_purged));
             }
             next = subscription.next_run_start(position.saturating_add(run.count));
         }
         let dead = subscription.dead_letters.next_from_topic(topic, (offset, offset.saturating_add(1)));
         let dead = dead.and_then(|(number, _)| subscription.dead_letters.next_in(number, number));
-        found.extend(dead.and_then(|(number, letters)| self.peek_dead(subscription, number, &letters)));
-        (found, true)
+        occurrences
+            .extend(dead.and_then(|(number, dead_run)| self.peek_dead(subscription, number, &dead_run)));
+        (occurrences, true)
     }
 
     /// Describes the message that follows the first `skip` messages of the run at `position`.
     fn peek_at(&self, subscription: &Subscription, position: u64, skip: u64) -> Option<PeekedRun> {
-        let place = (position + skip, skip);
-        let ready = || self.peek_run(place, subscription.ready.get(&position)?, PeekedState::Ready);
-        let leased = || self.peek_lease(place, subscription.leases.get(&position)?);
-        let delayed = || self.peek_delayed(place, subscription.delayed.get(&position)?);
+        let start = (position + skip, skip);
+        let ready = || self.peek_run(start, subscription.ready.get(&position)?, PeekedState::Ready);
+        let leased = || self.peek_lease(start, subscription.leases.get(&position)?);
+        let delayed = || self.peek_delayed(start, subscription.delayed.get(&position)?);
         ready().or_else(leased).or_else(delayed).map(|peeked| PeekedRun { count: 1, ..peeked })
     }
 }

@@ -68,7 +68,7 @@ pub struct TopicView {
     pub topic_bindings: Vec<TopicBindingView>,
 }
 
-/// Progress of a subscription's backfill from one topic.
+/// Progress of a backfill: routing a topic's older messages to a subscription whose binding starts in the past.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackfillView {
     /// The topic's name.
@@ -146,7 +146,7 @@ pub struct ConsumerView {
 pub struct BlockSlice {
     /// Index of the log entry.
     pub index: u64,
-    /// Byte position of the first fragment in the entry's block.
+    /// Byte position, within the entry's payloads, of the first fragment (the encoded messages of one publish).
     pub fragment: u32,
     /// Index of the first message, counted from the start of that fragment.
     pub slot: u32,
@@ -197,8 +197,8 @@ impl Shard {
     /// All subscriptions, ordered by name.
     #[must_use]
     pub fn subscriptions(&self) -> Vec<SubscriptionView> {
-        let all = self.subscription_names.values().filter_map(|id| self.subscriptions.get(id));
-        all.map(|s| self.view_subscription(s)).collect()
+        let subscriptions = self.subscription_names.values().filter_map(|id| self.subscriptions.get(id));
+        subscriptions.map(|s| self.view_subscription(s)).collect()
     }
 
     /// Locations of the retained messages in `offset..offset + count`, in order of offset.
@@ -243,12 +243,12 @@ impl Shard {
     /// The consumers that are attached to a node, ordered by ID. Excludes consumers of ended sessions.
     #[must_use]
     pub fn consumers_on_node(&self, node: NodeId) -> Vec<ConsumerView> {
-        let here = self.consumers.values().filter(|c| c.node == node);
+        let on_node = self.consumers.values().filter(|c| c.node == node);
         let view = |c: &Consumer| {
             let subscription = self.subscriptions.get(&c.subscription)?;
             subscription.consumers.contains(&c.id).then(|| view_consumer(c, subscription))
         };
-        here.filter_map(view).collect()
+        on_node.filter_map(view).collect()
     }
 
     /// The consumers that are attached to a subscription: ordered by rank if only one is active at a time, otherwise by
@@ -257,20 +257,23 @@ impl Shard {
     pub fn consumers_of_subscription(&self, name: &SubscriptionName) -> Vec<ConsumerView> {
         let id = self.subscription_names.get(name);
         let Some(subscription) = id.and_then(|id| self.subscriptions.get(id)) else { return Vec::new() };
-        let all = subscription.consumers.iter().filter_map(|id| self.consumers.get(id));
-        let mut all: Vec<&Consumer> = all.collect();
+        let consumers = subscription.consumers.iter().filter_map(|id| self.consumers.get(id));
+        let mut consumers: Vec<&Consumer> = consumers.collect();
         if subscription.config.kind.has_single_active_consumer() {
-            all.sort_unstable_by_key(|c| c.rank());
+            consumers.sort_unstable_by_key(|c| c.rank());
         }
-        all.into_iter().map(|c| view_consumer(c, subscription)).collect()
+        consumers.into_iter().map(|c| view_consumer(c, subscription)).collect()
     }
 
     fn active_consumer(&self, subscription: &Subscription) -> Option<ConsumerId> {
         let first = subscription.active_consumer()?;
-        let holds = |id: &&ConsumerId| self.consumers.get(*id).is_some_and(|c| c.outstanding > 0);
-        let idle = self.consumers.get(&first).is_none_or(|c| c.outstanding == 0);
-        let former =
-            subscription.consumers.iter().find(holds).filter(|_| idle && subscription.counters.leased > 0);
+        let holds_messages = |id: &&ConsumerId| self.consumers.get(*id).is_some_and(|c| c.outstanding > 0);
+        let is_idle = self.consumers.get(&first).is_none_or(|c| c.outstanding == 0);
+        let former = subscription
+            .consumers
+            .iter()
+            .find(holds_messages)
+            .filter(|_| is_idle && subscription.counters.leased > 0);
         Some(former.copied().unwrap_or(first))
     }
 
@@ -291,16 +294,16 @@ impl Shard {
         let subscription = self.subscriptions.get(&state.subscription).filter(|s| !s.leases_revoked);
         let Some(subscription) = subscription else { return Vec::new() };
         let end = run.position.saturating_add(run.count);
-        let before = state.lease_starts.range(..run.position).next_back();
-        let leases = before.into_iter().chain(state.lease_starts.range(run.position..end));
+        let previous_start = state.lease_starts.range(..run.position).next_back();
+        let leases = previous_start.into_iter().chain(state.lease_starts.range(run.position..end));
         let part = |position: &u64| {
             let lease = subscription.leases.get(position)?;
             let (from, to) = (run.position.max(*position), end.min(position.saturating_add(lease.count)));
-            let (skipped, wanted) = (from - run.position, from - position);
-            let same = lease.attempt == run.attempt
+            let (skipped, lease_skipped) = (from - run.position, from - position);
+            let is_same_grant = lease.attempt == run.attempt
                 && lease.topic == run.topic
-                && lease.granted_before + wanted == run.granted_before + skipped;
-            (from < to && same).then(|| LeaseRun {
+                && lease.granted_before + lease_skipped == run.granted_before + skipped;
+            (from < to && is_same_grant).then(|| LeaseRun {
                 position: from,
                 offset: run.offset + skipped,
                 count: to - from,
@@ -325,7 +328,7 @@ impl Shard {
             Some(BindingView { topic: topic.name.clone(), subscription, selector: selector.clone() })
         };
         let filters = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
-        let topic_bindings = |(id, filter): (&TopicId, &Filter)| {
+        let topic_binding = |(id, filter): (&TopicId, &Filter)| {
             let to = self.topics.get(id)?.name.clone();
             Some(TopicBindingView { from: topic.name.clone(), to, filter: filter.clone() })
         };
@@ -343,7 +346,7 @@ impl Shard {
             message_ids: topic.message_ids.count(),
             dead_letters,
             bindings: selectors.filter_map(binding).collect(),
-            topic_bindings: filters.filter_map(topic_bindings).collect(),
+            topic_bindings: filters.filter_map(topic_binding).collect(),
         }
     }
 
@@ -365,9 +368,10 @@ impl Shard {
         });
         let backfills = topics.iter().filter_map(|topic| {
             // A backfill that selects by headers never ends, so report it only while it is behind.
-            let at = topic.backfills.get(&subscription.id).filter(|at| at.cursor < topic.next_offset)?;
+            let backfill =
+                topic.backfills.get(&subscription.id).filter(|at| at.cursor < topic.next_offset)?;
             let (topic, next_offset) = (topic.name.clone(), topic.next_offset);
-            Some(BackfillView { topic, offset: at.cursor, next_offset })
+            Some(BackfillView { topic, offset: backfill.cursor, next_offset })
         });
         SubscriptionView {
             id: subscription.id,
@@ -399,14 +403,14 @@ impl Shard {
     }
 }
 
-fn view_consumer(c: &Consumer, subscription: &Subscription) -> ConsumerView {
+fn view_consumer(consumer: &Consumer, subscription: &Subscription) -> ConsumerView {
     ConsumerView {
-        consumer: c.id,
-        node: c.node,
-        subscription: c.subscription,
+        consumer: consumer.id,
+        node: consumer.node,
+        subscription: consumer.subscription,
         subscription_name: subscription.name.clone(),
-        credit: c.credit,
-        outstanding: c.outstanding,
-        priority: c.priority,
+        credit: consumer.credit,
+        outstanding: consumer.outstanding,
+        priority: consumer.priority,
     }
 }

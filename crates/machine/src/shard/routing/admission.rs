@@ -1,9 +1,10 @@
 //! Admission control: refuses a publish if it would exceed the backlog limit of a subscription that rejects publishes
 //! when full.
 //!
-//! The check runs before anything is stored and covers every topic to which the publish is forwarded. In a commit,
-//! settlements that finish messages free up room first, and the dead letters that they create take up room, as they
-//! will when the commit is applied.
+//! The check runs before anything is stored and covers every topic to which the publish is forwarded. A *commit* is an
+//! operation that settles and publishes atomically. Its acks and rejects free up room first, and the dead letters that
+//! they create take up room, as they will when the commit is applied. To *project* is to compute these changes without
+//! making them.
 
 use crate::message::provenance::DeathReason;
 use crate::op::publishes::PublishView;
@@ -49,14 +50,15 @@ impl Shard {
         }
         for (id, BacklogDelta { added, removed, is_published, .. }) in projection.0 {
             let Some(subscription) = self.subscriptions.get(&id).filter(|_| is_published) else { continue };
-            let before = (subscription.backlog(), subscription.backlog_bytes);
-            let after =
-                |before: u64, leaves: u64, comes: u64| before.saturating_sub(leaves).saturating_add(comes);
-            let messages = after(before.0, removed.0, added.0);
-            let bytes = after(before.1, removed.1, added.1);
+            let current = (subscription.backlog(), subscription.backlog_bytes);
+            let project = |current: u64, decrease: u64, increase: u64| {
+                current.saturating_sub(decrease).saturating_add(increase)
+            };
+            let messages = project(current.0, removed.0, added.0);
+            let bytes = project(current.1, removed.1, added.1);
             let limit = subscription.config.backlog;
-            let full = limit.exceeded_by(messages, bytes).is_some();
-            if full && !simulation::bug_enabled("a full backlog accepts publishes") {
+            let is_full = limit.exceeded_by(messages, bytes).is_some();
+            if is_full && !simulation::bug_enabled("a full backlog accepts publishes") {
                 simulation::reached("publish refused for a full backlog");
                 return Err(backlog_full(subscription, (messages, bytes)));
             }
@@ -76,7 +78,7 @@ impl Shard {
 
     /// Projects which messages a settlement removes from its subscription, and where its dead letters go. The consumer
     /// must hold the leases.
-    /// Subtracts the same steps from `steps_left` as applying the settlement will.
+    /// Subtracts as many routing steps (units of work) from `steps_left` as applying the settlement will.
     pub(crate) fn project_settlement(
         &self,
         consumer: ConsumerId,
@@ -168,7 +170,7 @@ impl Shard {
         block: (u32, u32),
         dead_letters: Option<&Block>,
     ) {
-        for (at, TopicRouting { received, routes, .. }) in routing.topics.iter().enumerate() {
+        for (index, TopicRouting { received, routes, .. }) in routing.topics.iter().enumerate() {
             for (id, (start, count)) in routes.iter().filter(|(id, _)| !self.is_cycle(dead_letters, *id)) {
                 let rejecting = self.subscriptions.get(id).filter(|s| s.config.backlog.rejects_publishes());
                 let Some(subscription) = rejecting else { continue };
@@ -178,13 +180,15 @@ impl Shard {
                 if !subscription.tracks_bytes() {
                     continue;
                 }
-                let before = received.partition_point(|(begin, _)| begin <= start);
-                let Some(piece) = before.checked_sub(1).and_then(|at| received.get(at)) else { continue };
+                let piece_count = received.partition_point(|(begin, _)| begin <= start);
+                let Some(piece) = piece_count.checked_sub(1).and_then(|index| received.get(index)) else {
+                    continue;
+                };
                 // In a downstream topic, each forwarded range is a separate block with its share of the bytes.
                 let bytes = byte_share(block, 0, piece.1);
                 let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
-                let own = if at == 0 { block } else { (to_u32(bytes), to_u32(piece.1)) };
-                delta.added.1 += byte_share(own, start - piece.0, *count);
+                let topic_block = if index == 0 { block } else { (to_u32(bytes), to_u32(piece.1)) };
+                delta.added.1 += byte_share(topic_block, start - piece.0, *count);
             }
         }
     }

@@ -29,7 +29,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 pub(crate) struct Backfill {
     /// All matching messages below this offset have been routed, each binding counting from its own start.
     pub(crate) cursor: u64,
-    /// Changes whenever the selectors change, which invalidates scans in flight.
+    /// Changes whenever the selectors (the conditions of the bindings) change, which invalidates scans in flight.
     pub(crate) version: u64,
 }
 
@@ -82,13 +82,14 @@ impl Topic {
         subscriptions.find(|id| self.selects_by_headers(**id) && !self.backfills.contains_key(id)).copied()
     }
 
-    /// `needs_options`: the subscription depends on message options, such as key or priority.
+    /// The next step of a subscription's backfill, or `None` if it has no backfill or waits for new messages.
+    /// `needs_options` is set if the subscription depends on message options, such as key or priority.
     fn next_backfill_step(&self, subscription: SubscriptionId, needs_options: bool) -> Option<BackfillStep> {
         let cursor = self.backfills.get(&subscription)?.cursor;
         let bindings = self.bindings.get(&subscription)?;
         let Some((first, block)) = self.blocks_in(cursor, self.next_offset).next() else {
-            let waits = cursor == self.next_offset && self.selects_by_headers(subscription);
-            return (!waits).then_some(BackfillStep::End);
+            let is_parked = cursor == self.next_offset && self.selects_by_headers(subscription);
+            return (!is_parked).then_some(BackfillStep::End);
         };
         // Stop where the next selector starts: it does not apply to earlier messages.
         let next_start = bindings.values().map(|b| b.from).filter(|from| *from > cursor).min();
@@ -115,12 +116,13 @@ impl Shard {
         self.topics.get(&topic)?.next_backfill_step(subscription, needs_options)
     }
 
-    /// Returns up to `max` scans for the leader. Starts behind `after` and wraps around, so that no backfill starves.
+    /// Returns up to `max` scans for the leader. Starts with the first after `after` and wraps around, so that no
+    /// backfill starves.
     #[must_use]
     pub fn scans(&self, after: Option<(TopicId, SubscriptionId)>, max: usize) -> Vec<Scan> {
         let later = self.pending_scans.range((after.map_or(Unbounded, Excluded), Unbounded));
-        let before = after.into_iter().flat_map(|after| self.pending_scans.range(..=after));
-        let pairs = later.chain(before).take(max);
+        let wrapped = after.into_iter().flat_map(|after| self.pending_scans.range(..=after));
+        let pairs = later.chain(wrapped).take(max);
         pairs.filter_map(|(topic, subscription)| self.scan_for(*topic, *subscription)).collect()
     }
 
@@ -158,10 +160,10 @@ impl Shard {
     ) {
         let Some(state) = self.topics.get_mut(&topic) else { return };
         let version = self.last_binding;
-        let waits = state.selects_by_headers(subscription);
+        let never_ends = state.selects_by_headers(subscription);
         match state.backfills.get_mut(&subscription) {
             Some(backfill) => backfill.version = version,
-            None if from >= state.next_offset && !waits => return,
+            None if from >= state.next_offset && !never_ends => return,
             None => {
                 let cursor = from.min(state.next_offset);
                 state.backfills.insert(subscription, Backfill { cursor, version });
@@ -228,8 +230,8 @@ impl Shard {
                 BackfillStep::All(end) => {
                     let from =
                         self.topics.get(&pair.0).and_then(|t| t.backfills.get(&pair.1)).map(|c| c.cursor);
-                    let reached = self.route_retained(pair, (from.unwrap_or(end), end), None, ctx);
-                    self.move_backfill_cursor(pair, reached, ctx);
+                    let cursor = self.route_retained(pair, (from.unwrap_or(end), end), None, ctx);
+                    self.move_backfill_cursor(pair, cursor, ctx);
                 }
             }
         }
@@ -262,9 +264,9 @@ impl Shard {
     /// Reschedules the backfills that were waiting for the messages just stored from `offset` on.
     pub(crate) fn wake_backfills(&mut self, topic: TopicId, offset: u64) {
         let Some(state) = self.topics.get(&topic) else { return };
-        let waited = state.backfills.iter().filter(|(_, at)| at.cursor >= offset);
-        let waited: Vec<TimerTask> = waited.map(|(id, _)| TimerTask::Backfill(topic, *id)).collect();
-        waited.into_iter().for_each(|due| self.schedule(due));
+        let waiting = state.backfills.iter().filter(|(_, backfill)| backfill.cursor >= offset);
+        let waiting: Vec<TimerTask> = waiting.map(|(id, _)| TimerTask::Backfill(topic, *id)).collect();
+        waiting.into_iter().for_each(|task| self.schedule(task));
     }
 
     /// Ends the backfill, or parks the cursor at the end of the topic if the subscription selects by headers.
@@ -294,42 +296,45 @@ impl Shard {
         options: Option<&MessageOptions>,
         ctx: &mut Context<'_>,
     ) -> u64 {
-        let mut at = from;
-        while at < end {
+        let mut offset = from;
+        while offset < end {
             let (Some(topic), Some(state)) =
                 (self.topics.get_mut(&topic), self.subscriptions.get_mut(&subscription))
             else {
                 return end;
             };
-            let Some(Piece { first, block, begin, count, timestamp }) = topic.pieces(at, end).next() else {
+            let Some(Piece { first, block, begin, count, timestamp }) = topic.pieces(offset, end).next()
+            else {
                 return end;
             };
             let needs_options = state.config.routes_by_options() && !block.is_dead_letter();
             if ((block.has_timed_messages || needs_options) && options.is_none()) || !ctx.spend() {
                 return begin;
             }
-            let (upto, ttl) = (begin + count, topic.config.ttl);
+            let (piece_end, ttl) = (begin + count, topic.config.ttl);
             if block.is_cycle(&state.name) {
-                at = upto;
+                offset = piece_end;
                 continue;
             }
             let tracks_bytes = state.tracks_bytes();
             if tracks_bytes {
-                let share = block.byte_share(begin - first, upto - begin);
+                let share = block.byte_share(begin - first, piece_end - begin);
                 state.backlog_bytes = state.backlog_bytes.saturating_add(share);
             }
             if state.config.backlog.evicts_oldest() {
                 // These messages may have to be evicted one by one at the end of the entry.
-                ctx.spend_many(u32::try_from(upto - begin).unwrap_or(u32::MAX));
+                ctx.spend_many(u32::try_from(piece_end - begin).unwrap_or(u32::MAX));
             }
-            topic.add_unsettled(first, upto - begin, tracks_bytes, ctx);
+            topic.add_unsettled(first, piece_end - begin, tracks_bytes, ctx);
             let options = options.copied().unwrap_or_default();
-            let (label, due) = (state.label(options.label(timestamp, ttl)), options.delivery_time(timestamp));
-            let run = ReadyRun { topic: topic.id, offset: begin, count: upto - begin, attempts: 0, label };
-            let (routed, id) = ((topic.id, begin, upto), state.id);
+            let (label, due) =
+                (state.relevant_label(options.label(timestamp, ttl)), options.delivery_time(timestamp));
+            let run =
+                ReadyRun { topic: topic.id, offset: begin, count: piece_end - begin, attempts: 0, label };
+            let (routed, id) = ((topic.id, begin, piece_end), state.id);
             state.enqueue(run, due, ctx);
             self.remove_rerouted_dead_letters(id, routed, ctx);
-            at = upto;
+            offset = piece_end;
         }
         end
     }

@@ -2,7 +2,7 @@
 //! that match no binding to its *alternate topic*.
 //!
 //! Forwarding happens in the same log entry that stores the messages. [`Routing`] says which topic receives which
-//! messages.
+//! messages. A downstream topic gets a [`Block`] that refers to the original payloads, which are not copied.
 
 use super::range_set::{MessageRange, difference, intersection, starting_within, union};
 use crate::commands::{discarded_ranges, keyed_ranges};
@@ -43,14 +43,14 @@ impl Shard {
         let (name, begin) = (state.name.clone(), state.next_offset);
         let appended =
             self.append_and_route(first.topic, runs, block.clone(), (&first.routes, &first.forwarded), ctx);
-        let whole = (0, u64::from(appended.count));
-        let mut stored = not_discarded(whole, &appended.discarded);
+        let all_messages = (0, u64::from(appended.count));
+        let mut stored = not_discarded(all_messages, &appended.discarded);
         let runs = NumberedRuns::new(runs);
         for reached in others {
             self.append_forwarded(reached, (&name, begin), &runs, &block, &mut stored, ctx);
         }
         // A message counts as discarded only if no topic stored it.
-        let discarded = discarded_ranges(&difference(&[whole], &union(stored)));
+        let discarded = discarded_ranges(&difference(&[all_messages], &union(stored)));
         Appended { discarded, ..appended }
     }
 
@@ -72,13 +72,19 @@ impl Shard {
             let piece = Piece { first, block, begin: first + start, count, timestamp: block.timestamp };
             let Some(reference) = piece.reference(from, None, ctx.now) else { continue };
             let part: Vec<RunView<'_>> = runs.in_range((start, count)).map(|(_, run)| run).collect();
-            let routes = starting_within(&routes, |(_, (at, _))| *at, (start, count)).iter();
-            let mut routes: Vec<Route> = routes.map(|(id, (at, n))| (*id, (at - start, *n))).collect();
+            let routes = starting_within(&routes, |(_, (begin, _))| *begin, (start, count)).iter();
+            let mut routes: Vec<Route> = routes.map(|(id, (begin, n))| (*id, (begin - start, *n))).collect();
             routes.sort_unstable();
-            let onward = starting_within(forwarded, |(at, _)| *at, (start, count)).iter();
-            let onward: Vec<MessageRange> = onward.map(|(at, n)| (at - start, *n)).collect();
-            let appended =
-                self.append_and_route(*topic, Runs::Listed(&part), reference, (&routes, &onward), ctx);
+            let forwarded_part = starting_within(forwarded, |(begin, _)| *begin, (start, count)).iter();
+            let forwarded_part: Vec<MessageRange> =
+                forwarded_part.map(|(begin, n)| (begin - start, *n)).collect();
+            let appended = self.append_and_route(
+                *topic,
+                Runs::Listed(&part),
+                reference,
+                (&routes, &forwarded_part),
+                ctx,
+            );
             retained.extend(not_discarded((start, count), &appended.discarded));
             ctx.spend_many(1);
         }
@@ -96,15 +102,17 @@ impl Shard {
     ) -> Vec<MessageRange> {
         let mut retained = Vec::new();
         for reached in &routing.topics {
-            let (Some(topic), here) = (self.topics.get(&reached.topic), &reached.received) else { continue };
+            let (Some(topic), received) = (self.topics.get(&reached.topic), &reached.received) else {
+                continue;
+            };
             if topic.has_retention() {
-                retained.extend_from_slice(here);
+                retained.extend_from_slice(received);
                 continue;
             }
             let routes = reached.certain_routes().iter().filter(|(id, _)| !self.is_cycle(dead_letters, *id));
             retained.extend(routes.map(|(_, range)| *range));
             if topic.is_compacted() {
-                retained.extend(intersection(here, &union(keyed_ranges(runs))));
+                retained.extend(intersection(received, &union(keyed_ranges(runs))));
             }
         }
         union(retained)
@@ -127,8 +135,10 @@ impl Shard {
     ) -> Result<(), OpError> {
         let retained =
             routing.map(|routing| self.certainly_retained(routing, publish.runs, None)).unwrap_or_default();
-        let whole = (0, publish.count());
-        let Some((number, _)) = difference(&[whole], &retained).first().copied() else { return Ok(()) };
+        let all_messages = (0, publish.count());
+        let Some((number, _)) = difference(&[all_messages], &retained).first().copied() else {
+            return Ok(());
+        };
         let (topic, subject) = (publish.topic, subject_of(publish, number));
         Err(OpError::WouldDiscard { topic: topic.to_owned(), index: number, subject: subject.to_owned() })
     }
@@ -139,9 +149,9 @@ impl Shard {
         publish: &PublishView<'_>,
         routing: Option<&Routing>,
     ) -> Result<(), OpError> {
-        let whole = (0, publish.count());
+        let all_messages = (0, publish.count());
         let routed = routing.map(Routing::routed).unwrap_or_default();
-        let Some((number, _)) = difference(&[whole], &routed).first().copied() else { return Ok(()) };
+        let Some((number, _)) = difference(&[all_messages], &routed).first().copied() else { return Ok(()) };
         simulation::reached("mandatory publish refused");
         let (topic, subject) = (publish.topic, subject_of(publish, number));
         Err(OpError::Unroutable { topic: topic.to_owned(), index: number, subject: subject.to_owned() })
@@ -159,22 +169,22 @@ impl Shard {
 
     /// A topic and all topics reachable from it, in topological order.
     pub(crate) fn downstream_topics(&self, topic: TopicId) -> Vec<TopicId> {
-        let (mut seen, mut order) = (BTreeSet::new(), Vec::new());
-        self.visit_downstream(topic, &mut seen, &mut order);
+        let (mut visited, mut order) = (BTreeSet::new(), Vec::new());
+        self.visit_downstream(topic, &mut visited, &mut order);
         order.reverse();
         order
     }
 
     /// Depth-first search that appends a topic after all its downstream topics. [`Self::check_forwarding`] bounds the
     /// depth.
-    fn visit_downstream(&self, topic: TopicId, seen: &mut BTreeSet<TopicId>, order: &mut Vec<TopicId>) {
-        if !seen.insert(topic) {
+    fn visit_downstream(&self, topic: TopicId, visited: &mut BTreeSet<TopicId>, order: &mut Vec<TopicId>) {
+        if !visited.insert(topic) {
             return;
         }
         let next = self.topics.get(&topic).into_iter().flat_map(|topic| self.next_topics(topic));
         // The caller reverses the order, so that independent topics end up in order of creation.
         let next: BTreeSet<TopicId> = next.collect();
-        next.into_iter().rev().for_each(|next| self.visit_downstream(next, seen, order));
+        next.into_iter().rev().for_each(|next| self.visit_downstream(next, visited, order));
         order.push(topic);
     }
 
@@ -195,9 +205,9 @@ impl Shard {
         let max = limits.topics_reached_max as usize;
         let too_many = |topic: &&Topic| {
             let reached: BTreeSet<TopicId> = self.downstream_topics(topic.id).into_iter().collect();
-            let before = from.is_some_and(|from| reached.contains(&from));
+            let is_upstream = from.is_some_and(|from| reached.contains(&from));
             // The set includes the topic itself.
-            before && reached.union(&downstream).count() > max + 1
+            is_upstream && reached.union(&downstream).count() > max + 1
         };
         let mut forwarding = self.topics.values().filter(|topic| topic.forwards() || Some(topic.id) == from);
         match forwarding.find(too_many) {
@@ -233,10 +243,10 @@ impl Shard {
     /// Finds a topic whose alternate topic does not exist, which violates an invariant.
     pub(crate) fn missing_alternate(&self) -> Option<TopicId> {
         let mut topics = self.topics.values().filter(|topic| !topic.is_deleting());
-        let misses = |topic: &&Topic| {
+        let lacks_alternate = |topic: &&Topic| {
             topic.config.alternate_topic.is_some() && self.alternate_topic_id(&topic.config).is_none()
         };
-        topics.find(misses).map(|topic| topic.id)
+        topics.find(lacks_alternate).map(|topic| topic.id)
     }
 
     /// Finds a topic that forwards in a loop or to a deleted topic, which violates an invariant.
@@ -245,9 +255,9 @@ impl Shard {
         let is_invalid = |topic: &&Topic| {
             let exists = |id: TopicId| self.topics.get(&id).is_some_and(|topic| !topic.is_deleting());
             let mut next = self.next_topics(topic);
-            let lost = topic.topic_bindings.keys().any(|id| !exists(*id));
+            let has_dead_target = topic.topic_bindings.keys().any(|id| !exists(*id));
             !topic.is_deleting()
-                && (lost || next.any(|next| self.downstream_topics(next).contains(&topic.id)))
+                && (has_dead_target || next.any(|next| self.downstream_topics(next).contains(&topic.id)))
         };
         topics.find(is_invalid).map(|topic| topic.id)
     }

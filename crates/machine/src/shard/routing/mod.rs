@@ -4,6 +4,8 @@
 //! Downstream topics are visited in topological order. So a topic receives a message once even if several paths lead to
 //! it, and its unmatched messages are known when it is visited.
 //!
+//! The messages of a publish are numbered from 0. A *run* is a range of them with the same subject and options.
+//!
 //! The cost of routing is counted in *steps*, which are limited so that one publish cannot stall the state machine.
 
 pub(super) mod admission;
@@ -37,7 +39,7 @@ pub(crate) struct TopicRouting {
     pub(crate) received: Vec<MessageRange>,
     /// The messages for each subscription, ordered by subscription. Includes subscriptions that are being backfilled.
     pub(crate) routes: Vec<Route>,
-    /// The routes by bindings without headers. `None` if these are all of `routes`.
+    /// The routes from bindings that have no header condition. `None` if these are all of `routes`.
     certain: Option<Vec<Route>>,
     /// The messages that the topic forwards to other topics.
     pub(crate) forwarded: Vec<MessageRange>,
@@ -111,35 +113,36 @@ impl Routing {
 }
 
 impl Shard {
-    /// Computes the routing of a publish to the topic `first`.
+    /// Computes the routing of a publish to the topic `source`.
     fn compute_routing(
         &self,
-        first: TopicId,
+        source: TopicId,
         runs: Runs<'_>,
         steps_max: u64,
     ) -> Result<Routing, TooManySteps> {
         let mut steps = StepCounter { taken: 0, max: steps_max };
         steps.take(1)?;
-        let whole = vec![(0, runs.counts().map(u64::from).sum())];
+        let all_messages = vec![(0, runs.counts().map(u64::from).sum())];
         let mut topics = Vec::with_capacity(1);
-        match self.topics.get(&first) {
+        match self.topics.get(&source) {
             Some(state) if state.forwards() => {
-                let mut pending = BTreeMap::from([(first, whole)]);
-                for topic in self.downstream_topics(first) {
+                let mut pending = BTreeMap::from([(source, all_messages)]);
+                for topic in self.downstream_topics(source) {
                     let Some(state) = self.topics.get(&topic) else { continue };
                     // `downstream_topics` followed every topic binding, whether or not it matches.
                     steps.take(1 + state.topic_bindings.len() as u64)?;
                     let Some(received) = pending.remove(&topic) else { continue };
-                    let twice = simulation::bug_enabled("a message forwarded by two paths is stored twice");
-                    let received = if twice { received } else { union(received) };
+                    let stores_twice =
+                        simulation::bug_enabled("a message forwarded by two paths is stored twice");
+                    let received = if stores_twice { received } else { union(received) };
                     if !received.is_empty() {
                         topics.push(self.route_in_topic(state, received, runs, &mut pending, &mut steps)?);
                     }
                 }
             }
             Some(state) => {
-                let selected = state.select(runs, &whole, &mut steps)?;
-                topics.push(TopicRouting::new(first, whole, &selected, Vec::new()));
+                let selected = state.select(runs, &all_messages, &mut steps)?;
+                topics.push(TopicRouting::new(source, all_messages, &selected, Vec::new()));
             }
             None => {}
         }
@@ -151,26 +154,26 @@ impl Shard {
     /// sets `steps_left` to 0.
     pub(crate) fn route_within(
         &self,
-        first: TopicId,
+        source: TopicId,
         runs: Runs<'_>,
         steps_left: &mut u64,
     ) -> Option<Routing> {
-        let routing = self.compute_routing(first, runs, *steps_left).ok();
+        let routing = self.compute_routing(source, runs, *steps_left).ok();
         *steps_left = routing.as_ref().map_or(0, |routing| *steps_left - routing.steps);
         routing
     }
 
     /// Estimates the steps of a publish with `runs` runs if every binding matches. Does not compare subjects.
-    pub(crate) fn routing_steps_bound(&self, first: TopicId, runs: u64) -> u64 {
-        let of_topic = |id: TopicId| {
+    pub(crate) fn routing_steps_bound(&self, source: TopicId, runs: u64) -> u64 {
+        let topic_steps = |id: TopicId| {
             self.topics.get(&id).map_or(0, |topic| {
                 let targets = (1 + topic.bindings.len() + topic.topic_bindings.len()) as u64;
                 targets * (1 + STEPS_PER_ROUTE) + topic.index.subject_filters()
             })
         };
-        let steps = match self.topics.get(&first).is_some_and(Topic::forwards) {
-            true => self.downstream_topics(first).into_iter().map(of_topic).sum(),
-            false => of_topic(first),
+        let steps = match self.topics.get(&source).is_some_and(Topic::forwards) {
+            true => self.downstream_topics(source).into_iter().map(topic_steps).sum(),
+            false => topic_steps(source),
         };
         steps.saturating_mul(runs.max(1))
     }
@@ -211,15 +214,15 @@ impl Shard {
     ) -> Result<(), TooManySteps> {
         let needs_options = |id| self.subscriptions.get(id).is_some_and(|s| s.config.routes_by_options());
         let is_plain = runs.into_iter().all(|run| run.options.is_default());
-        let timed = !is_plain && runs.into_iter().any(|run| run.options.has_timing());
+        let has_timing = !is_plain && runs.into_iter().any(|run| run.options.has_timing());
         let mut ends: Option<Vec<u64>> = None;
         for TopicRouting { received, routes, .. } in topics {
             let mut pieces = received.len() as u64;
             for (id, (start, count)) in routes {
-                pieces += if !is_plain && (timed || needs_options(id)) {
+                pieces += if !is_plain && (has_timing || needs_options(id)) {
                     let ends = ends.get_or_insert_with(|| run_ends(runs));
-                    let before = |at: u64| ends.partition_point(|end| *end <= at);
-                    (before(start + count - 1) - before(*start) + 1) as u64
+                    let run_index = |number: u64| ends.partition_point(|end| *end <= number);
+                    (run_index(start + count - 1) - run_index(*start) + 1) as u64
                 } else {
                     1
                 };
@@ -239,15 +242,15 @@ impl Topic {
         received: &[MessageRange],
         steps: &mut StepCounter,
     ) -> Result<Vec<(Target, MessageRange)>, TooManySteps> {
-        let all = self.index.match_all_targets();
+        let match_all = self.index.match_all_targets();
         // Each publish also wakes the topic's backfills.
-        steps.take(self.backfills.len() as u64 + all.len() as u64 * received.len() as u64)?;
+        steps.take(self.backfills.len() as u64 + match_all.len() as u64 * received.len() as u64)?;
         let mut selected: Vec<(Target, MessageRange)> =
-            all.flat_map(|target| received.iter().map(move |range| (target, *range))).collect();
+            match_all.flat_map(|target| received.iter().map(move |range| (target, *range))).collect();
         if self.index.subject_filters() == 0 {
             return Ok(selected);
         }
-        let (mut found, mut buffers) = (Vec::new(), SearchBuffers::default());
+        let (mut matches, mut buffers) = (Vec::new(), SearchBuffers::default());
         let mut rest = received;
         for (subject, range) in by_subject(runs) {
             // A topic receives either all consecutive messages with one subject, or none of them.
@@ -259,9 +262,9 @@ impl Topic {
             if rest.first().is_none_or(|(start, _)| *start > range.0) {
                 continue;
             }
-            found.clear();
-            steps.take(self.index.search(subject, steps.max - steps.taken, &mut buffers, &mut found))?;
-            selected.extend(found.iter().map(|target| (*target, range)));
+            matches.clear();
+            steps.take(self.index.search(subject, steps.max - steps.taken, &mut buffers, &mut matches))?;
+            selected.extend(matches.iter().map(|target| (*target, range)));
         }
         Ok(union_by_owner(selected))
     }
@@ -278,14 +281,14 @@ fn run_ends(runs: Runs<'_>) -> Vec<u64> {
 
 /// Groups consecutive messages that have the same subject.
 fn by_subject(runs: Runs<'_>) -> impl Iterator<Item = (&str, MessageRange)> {
-    let (mut runs, mut at) = (runs.peekable(), 0);
+    let (mut runs, mut next_number) = (runs.peekable(), 0);
     std::iter::from_fn(move || {
         let RunView { subject, count, .. } = runs.next()?;
-        let (start, mut count) = (at, u64::from(count));
+        let (start, mut count) = (next_number, u64::from(count));
         while let Some(next) = runs.next_if(|next| next.subject == subject) {
             count += u64::from(next.count);
         }
-        at += count;
+        next_number += count;
         Some((subject, (start, count)))
     })
 }

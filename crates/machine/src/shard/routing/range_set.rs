@@ -6,17 +6,18 @@ use crate::op::publishes::{RunView, Runs};
 pub(crate) type MessageRange = (u64, u64);
 
 /// Sorts ranges by owner, and joins adjacent or overlapping ranges of the same owner.
-pub(crate) fn union_by_owner<T: Copy + Ord>(mut all: Vec<(T, MessageRange)>) -> Vec<(T, MessageRange)> {
-    all.sort_unstable();
-    all.dedup_by(|(owner, next), (previous_owner, range)| owner == previous_owner && try_join(range, *next));
-    all
+pub(crate) fn union_by_owner<T: Copy + Ord>(mut ranges: Vec<(T, MessageRange)>) -> Vec<(T, MessageRange)> {
+    ranges.sort_unstable();
+    ranges
+        .dedup_by(|(owner, next), (previous_owner, range)| owner == previous_owner && try_join(range, *next));
+    ranges
 }
 
 /// Sorts ranges and joins those that are adjacent or overlap.
-pub(crate) fn union(mut all: Vec<MessageRange>) -> Vec<MessageRange> {
-    all.sort_unstable();
-    all.dedup_by(|next, range| try_join(range, *next));
-    all
+pub(crate) fn union(mut ranges: Vec<MessageRange>) -> Vec<MessageRange> {
+    ranges.sort_unstable();
+    ranges.dedup_by(|next, range| try_join(range, *next));
+    ranges
 }
 
 /// Extends `range` by a range that starts no earlier. Returns `false` if there is a gap between them.
@@ -29,48 +30,48 @@ fn try_join((begin, length): &mut MessageRange, (start, count): MessageRange) ->
 }
 
 /// The messages that are in both sets. Both must be normalized by [`union`].
-pub(crate) fn intersection(one: &[MessageRange], other: &[MessageRange]) -> Vec<MessageRange> {
-    let (mut one, mut other) = (one.iter().copied().peekable(), other.iter().copied().peekable());
-    let mut found = Vec::new();
-    while let (Some((a, n)), Some((b, m))) = (one.peek().copied(), other.peek().copied()) {
+pub(crate) fn intersection(left: &[MessageRange], right: &[MessageRange]) -> Vec<MessageRange> {
+    let (mut left, mut right) = (left.iter().copied().peekable(), right.iter().copied().peekable());
+    let mut common = Vec::new();
+    while let (Some((a, n)), Some((b, m))) = (left.peek().copied(), right.peek().copied()) {
         let (begin, end) = (a.max(b), (a + n).min(b + m));
         if begin < end {
-            found.push((begin, end - begin));
+            common.push((begin, end - begin));
         }
         if a + n <= b + m {
-            one.next();
+            left.next();
         } else {
-            other.next();
+            right.next();
         }
     }
-    found
+    common
 }
 
 /// The messages of the first set that are not in the second. Both must be normalized by [`union`].
-pub(crate) fn difference(one: &[MessageRange], other: &[MessageRange]) -> Vec<MessageRange> {
+pub(crate) fn difference(left: &[MessageRange], right: &[MessageRange]) -> Vec<MessageRange> {
     // Intersect with the gaps of the second set, up to the end of the first.
-    let end = one.last().map_or(0, |(start, count)| start + count);
-    let begins = std::iter::once(0).chain(other.iter().map(|(start, count)| start + count));
-    let ends = other.iter().map(|(start, _)| *start).chain([end]);
+    let end = left.last().map_or(0, |(start, count)| start + count);
+    let begins = std::iter::once(0).chain(right.iter().map(|(start, count)| start + count));
+    let ends = right.iter().map(|(start, _)| *start).chain([end]);
     let gaps: Vec<MessageRange> = begins
         .zip(ends)
         .filter(|(begin, end)| begin < end)
         .map(|(begin, end)| (begin, end - begin))
         .collect();
-    intersection(one, &gaps)
+    intersection(left, &gaps)
 }
 
 /// The elements that start within the given range. `all` must be sorted by start.
 pub(crate) fn starting_within<T>(
-    all: &[T],
+    elements: &[T],
     start_of: impl Fn(&T) -> u64,
     (start, count): MessageRange,
 ) -> &[T] {
-    let before = |end: u64| all.partition_point(|one| start_of(one) < end);
-    &all[before(start)..before(start + count)]
+    let count_before = |end: u64| elements.partition_point(|element| start_of(element) < end);
+    &elements[count_before(start)..count_before(start + count)]
 }
 
-/// The runs of a publish, indexed by message number.
+/// The runs of a publish (consecutive messages with the same subject and options), indexed by message number.
 pub(crate) struct NumberedRuns<'a> {
     runs: Vec<RunView<'a>>,
     /// Number of the first message of each run.
@@ -79,9 +80,9 @@ pub(crate) struct NumberedRuns<'a> {
 
 impl<'a> NumberedRuns<'a> {
     pub(crate) fn new(runs: Runs<'a>) -> Self {
-        let starts = runs.counts().scan(0, |at, count| {
-            let start = *at;
-            *at += u64::from(count);
+        let starts = runs.counts().scan(0, |next_start, count| {
+            let start = *next_start;
+            *next_start += u64::from(count);
             Some(start)
         });
         Self { starts: starts.collect(), runs: runs.collect() }
@@ -90,9 +91,9 @@ impl<'a> NumberedRuns<'a> {
     /// The runs that overlap a range, clipped to it, each with the number of its first message.
     pub(crate) fn in_range(&self, (start, count): MessageRange) -> impl Iterator<Item = (u64, RunView<'a>)> {
         let end = start + count;
-        let first = self.starts.partition_point(|at| *at <= start).saturating_sub(1);
+        let first = self.starts.partition_point(|run_start| *run_start <= start).saturating_sub(1);
         let runs = self.starts[first..].iter().zip(&self.runs[first..]);
-        runs.take_while(move |(at, _)| **at < end).filter_map(move |(at, run)| {
+        runs.take_while(move |(run_start, _)| **run_start < end).filter_map(move |(at, run)| {
             let (begin, end) = (start.max(*at), end.min(at + u64::from(run.count)));
             let count = u32::try_from(end.checked_sub(begin)?).ok().filter(|count| *count > 0)?;
             Some((begin, RunView { count, ..*run }))

@@ -1,8 +1,8 @@
 //! Finds the filters that match a subject without comparing the subject with each filter.
 //!
 //! Filters without wildcards are looked up by their text. All others form a trie of words. A search walks the trie with
-//! the words of the subject and also follows the `*` and `#` branches. Its cost depends on the filters that match a
-//! prefix of the subject, not on the number of bindings.
+//! the words of the subject and also follows the branches for `*` (one word) and `#` (zero or more words). The cost of
+//! a search depends on the filters that match a prefix of the subject, not on the number of bindings.
 
 use quorate_types::{Filter, SubscriptionId, TopicId, words};
 use std::collections::BTreeMap;
@@ -101,52 +101,53 @@ impl SubjectIndex {
         self.subject_filters
     }
 
-    /// Adds the targets of all filters that match the subject to `found`, except those of `#`. A target is added once
-    /// for each matching filter. Returns the number of steps taken, and stops early after about `steps_max`.
+    /// Adds the targets of all filters that match the subject to `matches`, except those of `#`. A target is added once
+    /// for each matching filter. Returns the number of steps (nodes visited and targets added), and stops early after
+    /// about `steps_max`.
     pub(crate) fn search<'a>(
         &'a self,
         subject: &str,
         steps_max: u64,
         buffers: &mut SearchBuffers<'a>,
-        found: &mut Vec<Target>,
+        matches: &mut Vec<Target>,
     ) -> u64 {
-        let before = found.len();
+        let initial_len = matches.len();
         let mut steps = 1;
         if let Some(targets) = self.literal.get(subject) {
-            targets.add_to(found);
+            targets.add_to(matches);
         }
         if !self.patterns.is_empty() {
-            steps += self.patterns.search(subject, steps_max, buffers, found);
+            steps += self.patterns.search(subject, steps_max, buffers, matches);
         }
-        steps + (found.len() - before) as u64
+        steps + (matches.len() - initial_len) as u64
     }
 }
 
 impl Targets {
     fn insert(&mut self, target: Target) {
         match self.0.binary_search_by_key(&target, |(target, _)| *target) {
-            Ok(at) => self.0[at].1 += 1,
-            Err(at) => {
+            Ok(index) => self.0[index].1 += 1,
+            Err(index) => {
                 // Most filters have one target, and there may be millions of them.
                 if self.0.is_empty() {
                     self.0.reserve_exact(1);
                 }
-                self.0.insert(at, (target, 1));
+                self.0.insert(index, (target, 1));
             }
         }
     }
 
     fn remove(&mut self, target: Target) {
-        if let Ok(at) = self.0.binary_search_by_key(&target, |(target, _)| *target) {
-            self.0[at].1 -= 1;
-            if self.0[at].1 == 0 {
-                self.0.remove(at);
+        if let Ok(index) = self.0.binary_search_by_key(&target, |(target, _)| *target) {
+            self.0[index].1 -= 1;
+            if self.0[index].1 == 0 {
+                self.0.remove(index);
             }
         }
     }
 
-    fn add_to(&self, found: &mut Vec<Target>) {
-        found.extend(self.0.iter().map(|(target, _)| *target));
+    fn add_to(&self, matches: &mut Vec<Target>) {
+        matches.extend(self.0.iter().map(|(target, _)| *target));
     }
 }
 
@@ -184,10 +185,10 @@ impl Node {
             Some("*") => &mut self.star,
             Some("#") => &mut self.hash,
             Some(word) => {
-                let Ok(at) = self.find(word) else { return };
-                self.literal[at].1.remove(words, target);
-                if self.literal[at].1.is_empty() {
-                    self.literal.remove(at);
+                let Ok(index) = self.find(word) else { return };
+                self.literal[index].1.remove(words, target);
+                if self.literal[index].1.is_empty() {
+                    self.literal.remove(index);
                 }
                 return;
             }
@@ -206,21 +207,21 @@ impl Node {
         subject: &str,
         steps_max: u64,
         SearchBuffers { reached, next }: &mut SearchBuffers<'a>,
-        found: &mut Vec<Target>,
+        matches: &mut Vec<Target>,
     ) -> u64 {
         let mut steps = 0;
         reached.clear();
         next.clear();
         SearchState { node: self, repeats: false }.add_to(reached);
         for word in words(subject) {
-            for at in reached.drain(..) {
-                at.advance(word, next);
+            for state in reached.drain(..) {
+                state.advance(word, next);
             }
             // A `#` can reach the same node by several paths. Without deduplication a search could take exponential
             // time.
             if next.len() > 1 {
                 next.sort_unstable_by_key(SearchState::address);
-                next.dedup_by_key(|at| at.address());
+                next.dedup_by_key(|state| state.address());
             }
             steps += next.len() as u64 + 1;
             if next.is_empty() || steps > steps_max {
@@ -228,7 +229,7 @@ impl Node {
             }
             std::mem::swap(reached, next);
         }
-        reached.iter().for_each(|at| at.node.targets.add_to(found));
+        reached.iter().for_each(|state| state.node.targets.add_to(matches));
         steps
     }
 }
@@ -236,10 +237,10 @@ impl Node {
 impl<'a> SearchState<'a> {
     /// Adds this node and the `#` nodes that follow it, because `#` can match zero words.
     fn add_to(self, reached: &mut Vec<Self>) {
-        let mut at = Some(self);
-        while let Some(this) = at {
-            reached.push(this);
-            at = this.node.hash.as_deref().map(|node| Self { node, repeats: true });
+        let mut current = Some(self);
+        while let Some(state) = current {
+            reached.push(state);
+            current = state.node.hash.as_deref().map(|node| Self { node, repeats: true });
         }
     }
 
@@ -248,8 +249,8 @@ impl<'a> SearchState<'a> {
         if self.repeats {
             next.push(self);
         }
-        if let Ok(at) = self.node.find(word) {
-            Self { node: &self.node.literal[at].1, repeats: false }.add_to(next);
+        if let Ok(index) = self.node.find(word) {
+            Self { node: &self.node.literal[index].1, repeats: false }.add_to(next);
         }
         if let Some(node) = &self.node.star {
             Self { node, repeats: false }.add_to(next);

@@ -90,15 +90,20 @@ impl Subscription {
 
 impl Shard {
     /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
-    /// `again`: this already ran for the subscription in this entry.
-    pub(crate) fn enforce_backlog_limit(&mut self, id: SubscriptionId, again: bool, ctx: &mut Context<'_>) {
+    /// `is_repeat` is set if this function already ran for the subscription in this entry.
+    pub(crate) fn enforce_backlog_limit(
+        &mut self,
+        id: SubscriptionId,
+        is_repeat: bool,
+        ctx: &mut Context<'_>,
+    ) {
         let Some(end) = self.subscriptions.get(&id).map(|s| s.next_position) else { return };
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
             let Some(excess) = subscription.excess() else { return };
             if simulation::bug_enabled("a full backlog does not evict") || !ctx.spend_eviction() {
                 return;
             }
-            let again = again || subscription.next_position != end;
+            let is_repeat = is_repeat || subscription.next_position != end;
             let Some(position) = subscription.oldest_unsettled() else { return };
             let Some(Run { topic, offset, count, is_leased }) = subscription.run_at(position) else { return };
             let Some(state) = self.topics.get(&topic) else { return };
@@ -106,14 +111,14 @@ impl Shard {
                 return;
             };
             let Some(skipped) = offset.checked_sub(first) else { return };
-            let too_many = excess.0.max(block.messages_for_bytes(skipped, excess.1));
-            let mut count = count.min(u64::from(block.count) - skipped).min(too_many);
+            let excess_count = excess.0.max(block.messages_for_bytes(skipped, excess.1));
+            let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
             // Messages that a purge covers count as purged, so stop at the end of the purge.
-            let purged = subscription.purge_end(is_leased).saturating_sub(position);
-            if purged > 0 {
-                count = count.min(purged);
+            let purged_count = subscription.purge_end(is_leased).saturating_sub(position);
+            if purged_count > 0 {
+                count = count.min(purged_count);
             }
-            let dead_letters = subscription.config.backlog.when_full == WhenFull::DeadLetterOldest;
+            let should_dead_letter = subscription.config.backlog.when_full == WhenFull::DeadLetterOldest;
             let was_evicted_before = block.was_dead_lettered_for(DeathReason::BacklogFull);
             let Some((removed, lease_part)) = subscription.take_first(position, count, ctx) else { return };
             ctx.touch_subscription(id);
@@ -126,12 +131,12 @@ impl Shard {
                     lease_part.lease.count,
                 );
             }
-            if purged > 0 || self.deleting_topics.contains(&topic) {
+            if purged_count > 0 || self.deleting_topics.contains(&topic) {
                 self.finish_messages(id, removed, Outcome::Purged, ctx);
-            } else if dead_letters && !was_evicted_before && (!again || ctx.spend_overflow()) {
+            } else if should_dead_letter && !was_evicted_before && (!is_repeat || ctx.spend_overflow()) {
                 simulation::reached("oldest message dead-lettered");
                 self.dead_letter_or_drop((id, position), removed, DeathReason::BacklogFull, ctx);
-            } else if dead_letters {
+            } else if should_dead_letter {
                 // Bypass the dead-letter topic, which could overflow further subscriptions.
                 self.dead_letter_in_place((id, position), &removed, DeathReason::BacklogFull, ctx);
             } else {
@@ -151,12 +156,12 @@ impl Block {
 
     /// How many messages after the first `skipped` are needed to reach `bytes`; all of them if they have fewer bytes.
     pub(crate) fn messages_for_bytes(&self, skipped: u64, bytes: u64) -> u64 {
-        let (all, count) = (u64::from(self.bytes), u64::from(self.count));
-        let left = count.saturating_sub(skipped);
+        let (block_bytes, count) = (u64::from(self.bytes), u64::from(self.count));
+        let remaining = count.saturating_sub(skipped);
         match self.byte_share(0, skipped).saturating_add(bytes) {
             _ if bytes == 0 => 0,
-            upto if upto > all => left,
-            upto => (upto * count).div_ceil(all).saturating_sub(skipped).min(left),
+            upto if upto > block_bytes => remaining,
+            upto => (upto * count).div_ceil(block_bytes).saturating_sub(skipped).min(remaining),
         }
     }
 }
@@ -164,6 +169,6 @@ impl Block {
 /// The share of the bytes for the `count` messages that follow the first `skipped`, in a block of `total` messages.
 pub(crate) fn byte_share((bytes, total): (u32, u32), skipped: u64, count: u64) -> u64 {
     let total = u64::from(total.max(1));
-    let upto = |messages: u64| u64::from(bytes) * messages.min(total) / total;
-    upto(skipped.saturating_add(count)) - upto(skipped)
+    let bytes_before = |messages: u64| u64::from(bytes) * messages.min(total) / total;
+    bytes_before(skipped.saturating_add(count)) - bytes_before(skipped)
 }

@@ -38,12 +38,12 @@ impl DeadRun {
 
     /// The `count` messages that follow the first `skipped`. The bytes of all parts add up to those of the run.
     fn part(&self, skipped: u64, count: u64) -> Self {
-        let upto = |messages: u64| {
+        let bytes_before = |messages: u64| {
             let bytes = u128::from(self.bytes) * u128::from(messages) / u128::from(self.run.count.max(1));
             u64::try_from(bytes).unwrap_or(u64::MAX)
         };
         let run = ReadyRun { offset: self.run.offset + skipped, count, ..self.run };
-        Self { run, bytes: upto(skipped + count) - upto(skipped), ..*self }
+        Self { run, bytes: bytes_before(skipped + count) - bytes_before(skipped), ..*self }
     }
 }
 
@@ -85,8 +85,8 @@ impl DeadLetters {
     /// message.
     pub(crate) fn next_in(&self, first: u64, last: u64) -> Option<(u64, DeadRun)> {
         let end_of = |(number, dead_run): (&u64, &DeadRun)| number + dead_run.run.count;
-        let around = self.runs.range(..first).next_back().filter(|run| end_of(*run) > first);
-        let (&number, dead_run) = around.or_else(|| self.runs.range(first..).next())?;
+        let overlapping = self.runs.range(..first).next_back().filter(|run| end_of(*run) > first);
+        let (&number, dead_run) = overlapping.or_else(|| self.runs.range(first..).next())?;
         let begin = number.max(first);
         let end = (number + dead_run.run.count).min(last.saturating_add(1));
         (begin < end).then(|| (begin, dead_run.part(begin - number, end - begin)))
@@ -95,8 +95,8 @@ impl DeadLetters {
     /// The first consecutive dead letters among the offsets `from..end` of a topic, as their first number and their
     /// count.
     pub(crate) fn next_from_topic(&self, topic: TopicId, (from, end): (u64, u64)) -> Option<(u64, u64)> {
-        let class_from = |least| {
-            let later = self.by_offset.range((topic, least, 0, 0)..(topic, u32::MAX, 0, 0));
+        let class_from = |class_min| {
+            let later = self.by_offset.range((topic, class_min, 0, 0)..(topic, u32::MAX, 0, 0));
             later.map(|(_, class, ..)| *class).next()
         };
         let first_in_class = |class: u32| {
@@ -205,18 +205,18 @@ impl Subscription {
     /// Removes `count` dead letters starting at number `first`. They must all belong to one run.
     fn take_dead_letters(&mut self, first: u64, count: u64, ctx: &mut Context<'_>) -> Option<DeadRun> {
         let number = *self.dead_letters.runs.range(..=first).next_back()?.0;
-        let whole = self.dead_letters.remove(number)?;
+        let dead_run = self.dead_letters.remove(number)?;
         let (skipped, end) = (first - number, first - number + count);
-        for (from, upto) in [(0, skipped), (end, whole.run.count)] {
+        for (from, upto) in [(0, skipped), (end, dead_run.run.count)] {
             if from < upto {
-                self.dead_letters.insert(number + from, whole.part(from, upto - from));
+                self.dead_letters.insert(number + from, dead_run.part(from, upto - from));
                 ctx.touch(self.dead_letter_page_key(number + from));
             }
         }
         self.counters.dead -= count;
         ctx.touch(self.dead_letter_page_key(number));
         ctx.touch_subscription(self.id);
-        Some(whole.part(skipped, count))
+        Some(dead_run.part(skipped, count))
     }
 
     pub(crate) fn dead_letter_page_key(&self, number: u64) -> RowKey {
@@ -265,29 +265,29 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) -> u64 {
         let last = number.saturating_add(count.saturating_sub(1));
-        let found = self.subscriptions.get(&id).and_then(|s| s.dead_letters.next_in(number, last));
-        let Some((number, dead_run)) = found.filter(|_| ctx.spend()) else { return 0 };
+        let dead_letters = self.subscriptions.get(&id).and_then(|s| s.dead_letters.next_in(number, last));
+        let Some((number, dead_run)) = dead_letters.filter(|_| ctx.spend()) else { return 0 };
         let blocks_max = ctx.budget().max(1);
-        let (done, blocks) =
+        let (dropped, blocks) =
             self.release_messages((id, (&dead_run.run).into()), outcome(dead_run.reason), blocks_max, ctx);
         ctx.spend_many(blocks);
         if let Some(subscription) = self.subscriptions.get_mut(&id)
-            && done > 0
+            && dropped > 0
         {
-            subscription.take_dead_letters(number, done, ctx);
+            subscription.take_dead_letters(number, dropped, ctx);
         }
-        done
+        dropped
     }
 
     /// Drops expired dead letters, within the entry's budget.
     pub(crate) fn expire_dead_letters(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
         while let Some(subscription) = self.subscriptions.get(&id) {
-            let ends = subscription.dead_letters.next_expiry(&subscription.config.dead_letters);
+            let expiry = subscription.dead_letters.next_expiry(&subscription.config.dead_letters);
             let first = subscription
                 .dead_letters
                 .runs
                 .first_key_value()
-                .filter(|_| ends.is_some_and(|at| at <= ctx.now));
+                .filter(|_| expiry.is_some_and(|at| at <= ctx.now));
             let Some((&number, dead_run)) = first else { return };
             let count = dead_run.run.count;
             if self.drop_dead_letters(id, (number, count), |reason| Outcome::Dropped { reason }, ctx) < count

@@ -19,7 +19,7 @@ impl Shard {
     /// Dead-letters or drops messages that were removed from the queue at `position`.
     ///
     /// They go to the dead-letter topic if it would store them. They stay in the subscription as dead letters if it
-    /// would not, or if the operation has no steps left to route them.
+    /// would not, or if the operation has too little of its work limit (its *steps*) left to route them.
     pub(crate) fn dead_letter_or_drop(
         &mut self,
         (id, position): (SubscriptionId, u64),
@@ -35,21 +35,22 @@ impl Shard {
         let Some(target) = self.dead_letter_topic(id) else {
             return self.dead_letter_in_place((id, position), &removed, reason, ctx);
         };
-        let mut done = 0;
+        let mut handled = 0;
         for (block, run) in self.dead_letter_blocks(id, &removed, reason, ctx.now) {
-            let part = removed.part(done, u64::from(run.count));
-            let place = (id, position + done);
-            done += part.count;
+            let part = removed.part(handled, u64::from(run.count));
+            let start = (id, position + handled);
+            handled += part.count;
             let runs = [run];
             let steps_before = ctx.steps_left();
             let routing = ctx.with_steps_left(|left| self.route_dead_letters(target, &runs, &block, left));
-            // Routing also uses up transitions, so that timeouts and expiry leave their remaining work to later entries.
+            // Routing also uses up the entry's budget, so that timeouts and expiry leave their remaining work to later
+            // entries.
             ctx.spend_many(
                 u32::try_from((steps_before - ctx.steps_left()) / STEPS_PER_ROUTE).unwrap_or(u32::MAX),
             );
             let Some(routing) = routing else {
                 simulation::reached("dead-letter topic stores nothing");
-                self.dead_letter_in_place(place, &part, reason, ctx);
+                self.dead_letter_in_place(start, &part, reason, ctx);
                 continue;
             };
             let offset = self.topics.get(&target).map_or(0, |topic| topic.next_offset);

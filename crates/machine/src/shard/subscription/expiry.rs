@@ -40,14 +40,14 @@ impl Shard {
                 return;
             }
             // Messages that a purge covers count as purged, not as expired, so stop at the end of the purge.
-            let purged = subscription.purge_below.saturating_sub(position);
-            let count = if purged > 0 { purged } else { u64::MAX };
+            let purged_count = subscription.purge_below.saturating_sub(position);
+            let count = if purged_count > 0 { purged_count } else { u64::MAX };
             let expired = subscription.take_ready(position, count, ctx);
             let expired = expired.or_else(|| Some(subscription.remove_delayed(position, ctx)?.run));
             let Some(run) = expired else { return };
             ctx.touch_subscription(id);
             simulation::reached("message expired");
-            if purged > 0 || self.deleting_topics.contains(&run.topic) {
+            if purged_count > 0 || self.deleting_topics.contains(&run.topic) {
                 self.finish_messages(id, &run, Outcome::Purged, ctx);
             } else {
                 self.dead_letter_or_drop((id, position), &run, DeathReason::Expired, ctx);

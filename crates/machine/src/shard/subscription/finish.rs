@@ -90,26 +90,28 @@ impl Shard {
         blocks_max: u32,
         ctx: &mut Context<'_>,
     ) -> (u64, u32) {
-        let (mut done, mut blocks) = (0, 0);
-        while done < removed.count && blocks < blocks_max {
+        let (mut finished, mut blocks) = (0, 0);
+        while finished < removed.count && blocks < blocks_max {
             let (Some(subscription), Some(topic)) =
                 (self.subscriptions.get(&id), self.topics.get(&removed.topic))
             else {
                 break;
             };
-            let (offset, end) = (removed.offset + done, removed.offset + removed.count);
+            let (offset, end) = (removed.offset + finished, removed.offset + removed.count);
             let Some((first, block)) = topic.blocks_in(offset, end).next() else { break };
-            let part = removed.part(done, end.min(first + u64::from(block.count)) - offset);
+            let part = removed.part(finished, end.min(first + u64::from(block.count)) - offset);
             let death = block.origin.as_deref().and_then(|origin| origin.provenance.death());
             match death.filter(|death| death.subscription == subscription.name).map(|death| death.reason) {
                 Some(reason) => self.retain_dead_letters(id, &part, reason, ctx),
                 None => _ = self.remove_from_backlog((id, part), Outcome::Purged, u32::MAX, ctx),
             }
-            (done, blocks) = (done + part.count, blocks + 1);
+            (finished, blocks) = (finished + part.count, blocks + 1);
         }
-        (done, blocks)
+        (finished, blocks)
     }
 
+    /// Subtracts the messages from the backlog bytes and releases them. Returns the number of messages finished and of
+    /// blocks visited.
     fn remove_from_backlog(
         &mut self,
         (id, removed): (SubscriptionId, RemovedRun),
@@ -138,9 +140,9 @@ impl Shard {
     ) -> (u64, u32) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return (0, 0) };
         let RemovedRun { topic, offset, count, attempts, consumer, .. } = removed;
-        let (mut done, mut blocks) = (count, 0);
+        let (mut finished, mut blocks) = (count, 0);
         if let Some(state) = self.topics.get_mut(&topic) {
-            (done, blocks) = state.release(offset, count, blocks_max, ctx);
+            (finished, blocks) = state.release(offset, count, blocks_max, ctx);
         }
         let counters = &mut subscription.counters;
         let counter = match outcome {
@@ -150,20 +152,20 @@ impl Shard {
             Outcome::Dropped { .. } => &mut counters.dropped,
             Outcome::Purged => &mut counters.purged,
         };
-        *counter += done;
-        if done > 0 {
+        *counter += finished;
+        if finished > 0 {
             let at = ctx.now;
             ctx.record_finished(FinishedRun {
                 subscription: id,
                 topic,
                 offset,
-                count: done,
+                count: finished,
                 outcome,
                 attempts,
                 consumer,
                 at,
             });
         }
-        (done, blocks)
+        (finished, blocks)
     }
 }

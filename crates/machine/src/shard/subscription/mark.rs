@@ -1,10 +1,10 @@
 //! Marks: named points in a subscription's progress to which it can later seek.
 //! A mark does not retain any messages.
 //!
-//! For each topic, a mark stores the offset below which all messages were settled. Runs are not indexed by topic, so
-//! creating a mark scans them in order of position, within a budget. Offsets normally rise with positions, so a topic's
-//! first run is its oldest. That does not hold after a rewind, so every run below
-//! [`Subscription::last_rewind_position`] is scanned.
+//! For each topic, a mark stores the offset below which all messages were settled. The subscription's *runs*
+//! (consecutive messages in one state) are not indexed by topic, so creating a mark scans them in order of position,
+//! within a budget. Offsets normally rise with positions, so a topic's first run is its oldest. That does not hold
+//! after a *rewind* (a backfill or a redrive), so every run below [`Subscription::last_rewind_position`] is scanned.
 
 use crate::shard::context::Context;
 use crate::shard::{Shard, Subscription, Topic};
@@ -26,8 +26,8 @@ pub(crate) struct Mark {
 impl Mark {
     /// The mark's offset in a topic. `None` if the topic was not bound when the mark was created.
     pub(crate) fn offset(&self, topic: TopicId) -> Option<u64> {
-        let found = self.offsets.binary_search_by_key(&topic, |(topic, _)| *topic);
-        found.ok().and_then(|i| self.offsets.get(i)).map(|(_, offset)| *offset)
+        let index = self.offsets.binary_search_by_key(&topic, |(topic, _)| *topic);
+        index.ok().and_then(|i| self.offsets.get(i)).map(|(_, offset)| *offset)
     }
 }
 
@@ -40,10 +40,10 @@ impl Subscription {
     }
 
     /// The first position that the current purge does not cover, for leased or for other messages.
-    pub(crate) fn purge_end(&self, leased: bool) -> u64 {
+    pub(crate) fn purge_end(&self, is_leased: bool) -> u64 {
         if self.deleting {
             u64::MAX
-        } else if leased && !self.leases_revoked {
+        } else if is_leased && !self.leases_revoked {
             0
         } else {
             self.purge_below
@@ -68,9 +68,9 @@ impl Shard {
     ) -> Vec<(TopicId, u64)> {
         let topics = self.bound_topics(subscription);
         // The oldest offset so far, and whether it is final.
-        let mut found: BTreeMap<TopicId, (u64, bool)> =
+        let mut oldest_by_topic: BTreeMap<TopicId, (u64, bool)> =
             topics.iter().map(|topic| (topic.id, (u64::MAX, false))).collect();
-        let mut unresolved = found.len();
+        let mut unresolved = oldest_by_topic.len();
         let mut from = 0;
         let mut scanned_all = true;
         while unresolved > 0 {
@@ -86,17 +86,19 @@ impl Shard {
                 continue;
             }
             let offset = run.offset + purge_end.saturating_sub(position);
-            if let Some((oldest, is_final)) = found.get_mut(&run.topic).filter(|(_, is_final)| !*is_final) {
+            if let Some((oldest, is_final)) =
+                oldest_by_topic.get_mut(&run.topic).filter(|(_, is_final)| !*is_final)
+            {
                 *oldest = offset.min(*oldest);
                 *is_final = from > subscription.last_rewind_position;
                 unresolved -= usize::from(*is_final);
             }
         }
         let oldest = |topic: &&Topic| {
-            let (unsettled, is_final) = found.get(&topic.id).copied().unwrap_or((u64::MAX, false));
-            let seen = if scanned_all || is_final { unsettled } else { topic.first_offset() };
+            let (unsettled, is_final) = oldest_by_topic.get(&topic.id).copied().unwrap_or((u64::MAX, false));
+            let unsettled_from = if scanned_all || is_final { unsettled } else { topic.first_offset() };
             let cursor = topic.backfills.get(&subscription.id).map_or(topic.next_offset, |c| c.cursor);
-            (topic.id, seen.min(cursor))
+            (topic.id, unsettled_from.min(cursor))
         };
         topics.iter().map(oldest).collect()
     }

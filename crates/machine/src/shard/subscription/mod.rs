@@ -4,7 +4,10 @@
 //! topics. A *run* is a range of consecutive messages in the same state. Adjacent ready runs are merged, so a backlog
 //! of ten million messages from one topic can be a single run.
 //!
-//! *Derived* fields are not stored in rows; they are rebuilt on load.
+//! To *grant* messages is to lease them to a consumer. A run's [`Label`] holds its key, priority and expiry time.
+//!
+//! *Derived* fields are not stored in rows; they are rebuilt on load. The `put_*` methods update the counters and mark
+//! rows as changed; the `insert_*` methods do neither, and are also used for loading.
 
 pub(super) mod backlog;
 pub(super) mod dead_letter_store;
@@ -69,12 +72,13 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// The `count` messages of the lease that follow its first `from` messages.
-    pub(super) fn part(&self, from: u64, count: u64) -> Self {
-        Self { offset: self.offset + from, granted_before: self.granted_before + from, count, ..*self }
+    /// The `count` messages of the lease that follow its first `skipped` messages.
+    pub(super) fn part(&self, skipped: u64, count: u64) -> Self {
+        Self { offset: self.offset + skipped, granted_before: self.granted_before + skipped, count, ..*self }
     }
 }
 
+/// A subscription: its settings, its queue of messages, its dead letters and its consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
     pub(crate) id: SubscriptionId,
@@ -206,6 +210,7 @@ impl Subscription {
         self.standby_order.first().map(|rank| rank.consumer)
     }
 
+    /// The key of the row that stores the run that starts at `position`.
     pub(crate) fn page_key(&self, position: u64) -> RowKey {
         RowKey::MessagePage(self.id, position / POSITIONS_PER_PAGE)
     }
@@ -226,8 +231,8 @@ impl Subscription {
     }
 
     /// Clears the parts of a label that this subscription ignores, so that they do not split runs.
-    pub(crate) fn label(&self, relevant_label: Label) -> Label {
-        let Label { key, priority, expires } = relevant_label;
+    pub(crate) fn relevant_label(&self, label: Label) -> Label {
+        let Label { key, priority, expires } = label;
         let has_sticky_keys = self.config.kind.has_sticky_keys();
         Label {
             key: if has_sticky_keys { key } else { KeyHash::NONE },
@@ -239,20 +244,20 @@ impl Subscription {
     /// Inserts ready messages at their positions, and merges them with adjacent runs where possible.
     pub(super) fn put_ready(&mut self, position: u64, mut run: ReadyRun, ctx: &mut Context<'_>) {
         self.counters.ready += run.count;
-        let after = position + run.count;
-        if let Some(next) = self.ready.get(&after).copied()
+        let next_start = position + run.count;
+        if let Some(next) = self.ready.get(&next_start).copied()
             && run.is_continued_by(&next)
         {
-            self.remove_run(after);
-            ctx.touch(self.page_key(after));
+            self.remove_run(next_start);
+            ctx.touch(self.page_key(next_start));
             run.count += next.count;
         }
-        if let Some((&before, previous)) = self.ready.range_mut(..position).next_back()
-            && before + previous.count == position
+        if let Some((&previous_start, previous)) = self.ready.range_mut(..position).next_back()
+            && previous_start + previous.count == position
             && previous.is_continued_by(&run)
         {
             previous.count += run.count;
-            ctx.touch(self.page_key(before));
+            ctx.touch(self.page_key(previous_start));
             return;
         }
         self.insert_run(position, run);
@@ -373,20 +378,20 @@ impl Subscription {
 
     /// The first ready or delayed messages at or after `position`.
     pub(crate) fn next_unleased(&self, position: u64) -> Option<(u64, ReadyRun)> {
-        let from = |first: u64, run: &ReadyRun| {
+        let clip = |first: u64, run: &ReadyRun| {
             let (end, begin) = (first + run.count, first.max(position));
             let run =
                 ReadyRun { offset: run.offset + (begin - first), count: end.saturating_sub(begin), ..*run };
             (run.count > 0).then_some((begin, run))
         };
-        let around = |first: Option<(&u64, ReadyRun)>| first.and_then(|(first, run)| from(*first, &run));
+        let overlapping = |first: Option<(&u64, ReadyRun)>| first.and_then(|(first, run)| clip(*first, &run));
         let ready = self.ready.range(..position).next_back().map(|(first, run)| (first, *run));
         let delayed = self.delayed.range(..position).next_back().map(|(first, delayed)| (first, delayed.run));
         let later = self.ready.range(position..).next().map(|(first, run)| (*first, *run));
         let later_delayed =
             self.delayed.range(position..).next().map(|(first, delayed)| (*first, delayed.run));
-        let found = [around(ready), around(delayed), later, later_delayed];
-        found.into_iter().flatten().min_by_key(|(position, _)| *position)
+        let candidates = [overlapping(ready), overlapping(delayed), later, later_delayed];
+        candidates.into_iter().flatten().min_by_key(|(position, _)| *position)
     }
 
     /// Removes `count` messages starting at `position`. They must all belong to one ready or delayed run.

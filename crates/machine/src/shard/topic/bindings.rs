@@ -1,5 +1,5 @@
 //! Adding and removing a topic's bindings. All changes go through this module, which keeps the subject index
-//! consistent.
+//! consistent. A binding's [`Selector`] is its subject filter plus an optional condition on headers.
 
 use crate::shard::routing::subject_index::Target;
 use crate::shard::{Binding, Topic};

@@ -1,7 +1,8 @@
 //! Deduplication by message ID: a topic remembers recently published IDs and detects duplicates from any publisher.
 //!
 //! IDs are numbered in the order in which they were stored, so their timestamps never decrease. An ID stops matching as
-//! soon as it is older than the topic's deduplication *window*. Ticks remove it from memory later.
+//! soon as it is older than the topic's deduplication *window*. A timer task removes it from memory later. The IDs are
+//! stored in *pages*: rows of up to [`IDS_PER_PAGE`] records.
 
 use crate::message::options::KeyHash;
 use crate::op::applied::Appended;
@@ -19,6 +20,7 @@ pub(crate) struct MessageIdRecord {
     pub(crate) id: KeyHash,
     pub(crate) stored_at: Millis,
     pub(crate) offset: u64,
+    /// The `routed` count in the reply to the original publish.
     pub(crate) routed: u32,
     pub(crate) log_id: LogId,
 }
@@ -119,9 +121,14 @@ impl MessageIds {
     }
 
     /// Applies a change of the window. IDs that have already expired do not match again under a longer window.
-    pub(crate) fn reconfigure(&mut self, before: Option<Duration>, after: Option<Duration>, now: Millis) {
-        match (before, after) {
-            (Some(before), Some(_)) => self.valid_from = self.window_start(before, now),
+    pub(crate) fn reconfigure(
+        &mut self,
+        old_window: Option<Duration>,
+        new_window: Option<Duration>,
+        now: Millis,
+    ) {
+        match (old_window, new_window) {
+            (Some(old_window), Some(_)) => self.valid_from = self.window_start(old_window, now),
             (_, None) => self.invalidate_all(),
             (None, Some(_)) => {}
         }
@@ -152,8 +159,8 @@ impl MessageIds {
         let last = first.checked_add(ids.len() as u64).and_then(|end| end.checked_sub(1));
         let in_page = |number: u64| number / IDS_PER_PAGE == page;
         // This page must start where the loaded records end.
-        let follows = self.newest_number().is_none_or(|newest| newest.checked_add(1) == Some(first));
-        if !in_page(first) || !last.is_some_and(in_page) || !follows {
+        let is_contiguous = self.newest_number().is_none_or(|newest| newest.checked_add(1) == Some(first));
+        if !in_page(first) || !last.is_some_and(in_page) || !is_contiguous {
             return false;
         }
         for (number, record) in (first..).zip(ids) {

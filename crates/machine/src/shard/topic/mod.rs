@@ -4,6 +4,9 @@
 //! key in a compacted topic, or while retention or a backfill needs it. A *backfill* routes older messages to a binding
 //! that starts in the past.
 //!
+//! A log entry's payloads are a sequence of *fragments*, each the encoded messages of one publish. A [`Block`] refers
+//! to the fragments of one topic, and is identified by its first offset, which is called `first` throughout.
+//!
 //! *Derived* fields are not stored in rows; they are rebuilt on load.
 
 mod bindings;
@@ -35,7 +38,7 @@ const BLOCKS_MAX: usize = 10_000;
 pub(crate) struct Block {
     /// Index of the log entry.
     pub(crate) index: u64,
-    /// Byte position of the first fragment in the entry's block.
+    /// Byte position of the first fragment in the entry's payloads.
     pub(crate) fragment: u32,
     pub(crate) count: u32,
     pub(crate) bytes: u32,
@@ -87,19 +90,19 @@ impl Block {
         let piece = move |begin: u64, end: u64, timestamp| {
             (begin < end).then(|| Piece { first, block: self, begin, count: end - begin, timestamp })
         };
-        let all = self.timestamps.is_none().then(|| piece(begin, end, self.timestamp)).flatten();
+        let whole_block = self.timestamps.is_none().then(|| piece(begin, end, self.timestamp)).flatten();
         let timestamps = self.timestamps.iter().flat_map(|timestamps| timestamps.iter());
-        let parts = timestamps.scan(first, move |at, (count, timestamp)| {
-            let from = *at;
-            *at += u64::from(count);
-            Some(piece(begin.max(from), end.min(*at), timestamp))
+        let parts = timestamps.scan(first, move |next_offset, (count, timestamp)| {
+            let from = *next_offset;
+            *next_offset += u64::from(count);
+            Some(piece(begin.max(from), end.min(*next_offset), timestamp))
         });
-        all.into_iter().chain(parts.flatten())
+        whole_block.into_iter().chain(parts.flatten())
     }
 
     /// Whether `next` directly follows this block in the same log entry and can be joined with it.
     fn is_continued_by(&self, next: &Self) -> bool {
-        let follows = match (&self.origin, &next.origin) {
+        let is_adjacent = match (&self.origin, &next.origin) {
             // Compare timestamps too: a compacted copy keeps its original timestamp.
             (None, None) => {
                 self.timestamp == next.timestamp
@@ -109,12 +112,12 @@ impl Block {
             _ => false,
         };
         let byte_accounted = self.byte_accounted || next.byte_accounted;
-        let timestamps = self.timestamps.is_some() || next.timestamps.is_some();
+        let has_timestamps = self.timestamps.is_some() || next.timestamps.is_some();
         self.index == next.index
             && self.has_timed_messages == next.has_timed_messages
             && !byte_accounted
-            && !timestamps
-            && follows
+            && !has_timestamps
+            && is_adjacent
     }
 
     /// Whether the block has messages at or after `backfill_from`, which a backfill still has to route.
@@ -138,6 +141,7 @@ pub(super) struct Piece<'a> {
 /// A binding from a topic to a subscription, with one selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Binding {
+    /// Identifies the binding's row.
     pub(crate) number: u64,
     /// The binding selects messages from this offset on.
     pub(crate) from: u64,
@@ -156,6 +160,8 @@ impl SweepCursor {
     pub(crate) const END: Self = Self { subscription: SubscriptionId::new(u64::MAX), position: 0 };
 }
 
+/// A topic: its settings, its bindings and its retained blocks.
+///
 /// The fields that every publish reads come first and are adjacent in memory. This reduces cache misses when a
 /// publisher uses a different topic for each message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -269,8 +275,10 @@ impl Topic {
 
     /// First offset of the block that contains `offset`, or `offset` itself if no block contains it.
     pub(super) fn block_start(&self, offset: u64) -> u64 {
-        let before = self.blocks.range(..=offset).next_back();
-        before.filter(|(first, b)| *first + u64::from(b.count) > offset).map_or(offset, |(first, _)| *first)
+        let candidate = self.blocks.range(..=offset).next_back();
+        candidate
+            .filter(|(first, b)| *first + u64::from(b.count) > offset)
+            .map_or(offset, |(first, _)| *first)
     }
 
     /// Records that one subscription has settled `count` messages starting at `offset`. Stops after `blocks_max`
@@ -283,12 +291,12 @@ impl Topic {
         ctx: &mut Context<'_>,
     ) -> (u64, u32) {
         let end = offset.saturating_add(count);
-        let (mut done, mut visited) = (count, 0);
+        let (mut released, mut visited) = (count, 0);
         let mut emptied = Vec::new();
         for (&first, block) in self.blocks.range_mut(self.block_start(offset)..end) {
             let begin = offset.max(first);
             if visited == blocks_max {
-                done = begin - offset;
+                released = begin - offset;
                 break;
             }
             visited += 1;
@@ -309,7 +317,7 @@ impl Topic {
                 self.remove(first, ctx);
             }
         }
-        (done, visited)
+        (released, visited)
     }
 
     /// Bytes of the `count` messages starting at `offset`, counting at most `blocks_max` blocks.
@@ -383,14 +391,14 @@ impl Topic {
         }
     }
 
-    /// The oldest settled block, if it can be removed at `now`. If it cannot, neither can any newer block: those are
-    /// younger, fewer bytes follow them, and no backfill cursor has passed them.
+    /// The oldest settled block, if it can be removed at `now`. If it cannot, neither can any newer block: a newer
+    /// block is younger, fewer bytes follow it, and a backfill that needs the oldest block needs it too.
     fn next_prunable(&self, now: Millis, backfill_from: Option<u64>) -> Option<u64> {
         let first = *self.settled_blocks.first()?;
         let block = self.blocks.get(&first)?;
-        let held =
+        let is_needed =
             self.retains(&self.config, block, now) || block.is_needed_by_backfill(first, backfill_from);
-        (!held || self.is_deleting()).then_some(first)
+        (!is_needed || self.is_deleting()).then_some(first)
     }
 
     /// Whether a block is within the retention limits of `config` at `now`.
@@ -488,10 +496,10 @@ impl Topic {
                 _ => high = middle,
             }
         }
-        let found = self.blocks.range(self.block_start(low)..).next();
-        let before =
+        let first_block = self.blocks.range(self.block_start(low)..).next();
+        let count_older =
             |block: &Block| block.timestamps.as_ref().map_or(0, |timestamps| timestamps.count_before(time));
-        found.map_or(self.next_offset, |(first, block)| first + before(block))
+        first_block.map_or(self.next_offset, |(first, block)| first + count_older(block))
     }
 }
 

@@ -24,8 +24,8 @@ impl TopicNames {
     pub(crate) fn get(&self, name: &str) -> Option<TopicId> {
         let at_slot = |slot: usize| self.by_hash.get(slot)?.as_ref().filter(|(n, _)| n.as_str() == name);
         let [first, second] = candidate_slots(name, self.by_hash.len());
-        let found = at_slot(first).or_else(|| at_slot(second));
-        found.map(|(_, id)| *id).or_else(|| self.by_name.get(name).copied())
+        let cached = at_slot(first).or_else(|| at_slot(second));
+        cached.map(|(_, id)| *id).or_else(|| self.by_name.get(name).copied())
     }
 
     pub(crate) fn insert(&mut self, name: TopicName, id: TopicId) {
@@ -70,7 +70,7 @@ fn candidate_slots(name: &str, slot_count: usize) -> [usize; 2] {
 
 fn insert_into_free_slot(by_hash: &mut [Option<(TopicName, TopicId)>], name: &TopicName, id: TopicId) {
     let slots = candidate_slots(name.as_str(), by_hash.len());
-    if let Some(free) = slots.into_iter().find(|place| by_hash.get(*place).is_some_and(Option::is_none)) {
+    if let Some(free) = slots.into_iter().find(|slot| by_hash.get(*slot).is_some_and(Option::is_none)) {
         by_hash[free] = Some((name.clone(), id));
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! The receiving topic gets its own blocks with consecutive offsets. They point into the log entries in which the
 //! messages were published, so no payload is copied, and an entry is retained as long as any topic has a block in it.
-//! The messages' provenance is stored with the block and added when they are read.
+//! The messages' *provenance* (their original topic and offset, and each time that they were dead-lettered) is stored
+//! with the block and added when they are read.
 
 use super::{Block, Piece};
 use crate::message::provenance::{Death, DeathReason, Provenance};
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 /// Extra metadata of a block whose messages came from another topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// Index of the block's first message, counted from the start of its first fragment.
+    /// Index of the block's first message, counted from the start of its first fragment (the encoded messages of one
+    /// publish).
     pub(crate) slot: u32,
     pub(crate) provenance: Provenance,
 }
@@ -32,9 +34,10 @@ impl Origin {
 
     /// Whether `next` describes the messages that directly follow `count` messages of this origin.
     fn is_continued_by(&self, next: &Self, count: u32) -> bool {
-        let (mine, other) = (&self.provenance, &next.provenance);
-        mine.offset.checked_add(u64::from(count)) == Some(other.offset)
-            && (&mine.topic, mine.stored, &mine.deaths) == (&other.topic, other.stored, &other.deaths)
+        let (provenance, next_provenance) = (&self.provenance, &next.provenance);
+        provenance.offset.checked_add(u64::from(count)) == Some(next_provenance.offset)
+            && (&provenance.topic, provenance.stored, &provenance.deaths)
+                == (&next_provenance.topic, next_provenance.stored, &next_provenance.deaths)
     }
 }
 
@@ -80,17 +83,22 @@ impl Piece<'_> {
 
 impl Block {
     /// Whether the reference block `next` directly follows this reference block in the same log entry.
-    pub(crate) fn reference_is_continued_by(&self, origin: &Origin, next: &Self, other: &Origin) -> bool {
-        let follows = if self.fragment == next.fragment {
-            origin.slot.checked_add(self.count) == Some(other.slot)
+    pub(crate) fn reference_is_continued_by(
+        &self,
+        origin: &Origin,
+        next: &Self,
+        next_origin: &Origin,
+    ) -> bool {
+        let is_adjacent = if self.fragment == next.fragment {
+            origin.slot.checked_add(self.count) == Some(next_origin.slot)
         } else {
             // Adjacent fragments can be joined only if they were forwarded completely. A dead-letter block may cover
             // part of a fragment, and its size is then only an estimate.
             origin.provenance.deaths.is_empty()
-                && (origin.slot, other.slot) == (0, 0)
+                && (origin.slot, next_origin.slot) == (0, 0)
                 && self.fragment.checked_add(self.bytes) == Some(next.fragment)
         };
-        follows && self.timestamp == next.timestamp && origin.is_continued_by(other, self.count)
+        is_adjacent && self.timestamp == next.timestamp && origin.is_continued_by(next_origin, self.count)
     }
 
     /// Whether the messages were most recently dead-lettered for this reason.

@@ -1,4 +1,5 @@
-//! Per-message timestamps of a merged block, whose messages were originally stored at different times.
+//! Per-message timestamps of a merged block: a [`super::Block`] that replaces several small ones, whose messages were
+//! stored at different times.
 
 use crate::codec;
 use quorate_types::Millis;
@@ -14,14 +15,16 @@ impl Timestamps {
         let mut joined: Vec<(u32, Millis)> = Vec::new();
         for (count, timestamp) in parts {
             match joined.last_mut() {
-                Some((before, same)) if *same == timestamp => *before = before.saturating_add(count),
+                Some((last_count, last_timestamp)) if *last_timestamp == timestamp => {
+                    *last_count = last_count.saturating_add(count)
+                }
                 _ => joined.push((count, timestamp)),
             }
         }
-        let (mut bytes, mut before) = (Vec::new(), 0);
+        let (mut bytes, mut previous_ms) = (Vec::new(), 0);
         for (count, timestamp) in &joined {
-            codec::append(&mut bytes, &(*count, timestamp.get().saturating_sub(before)));
-            before = timestamp.get();
+            codec::append(&mut bytes, &(*count, timestamp.get().saturating_sub(previous_ms)));
+            previous_ms = timestamp.get();
         }
         (joined.len() > 1).then(|| Self(bytes.into()))
     }
@@ -29,7 +32,7 @@ impl Timestamps {
     /// Decodes the output of [`Self::bytes`]. Returns `None` for any other input.
     pub(crate) fn from_bytes(bytes: Vec<u8>) -> Option<Self> {
         let times = Self(bytes.into());
-        times.iter().try_fold(0u32, |all, (count, _)| all.checked_add(count).filter(|_| count > 0))?;
+        times.iter().try_fold(0u32, |total, (count, _)| total.checked_add(count).filter(|_| count > 0))?;
         (Self::from_parts(times.iter()).as_ref() == Some(&times)).then_some(times)
     }
 
@@ -40,18 +43,18 @@ impl Timestamps {
 
     /// Pairs of a message count and a timestamp, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, Millis)> + '_ {
-        let (mut rest, mut at) = (&*self.0, 0u64);
+        let (mut rest, mut time_ms) = (&*self.0, 0u64);
         std::iter::from_fn(move || {
             let (count, delta): (u32, u64) = codec::take(&mut rest)?;
-            at = at.checked_add(delta)?;
-            Some((count, Millis::new(at)))
+            time_ms = time_ms.checked_add(delta)?;
+            Some((count, Millis::new(time_ms)))
         })
     }
 
     /// Whether the timestamps cover exactly `messages` messages and end with `newest`.
     pub(crate) fn matches_block(&self, messages: u32, newest: Millis) -> bool {
-        let all: u64 = self.iter().map(|(count, _)| u64::from(count)).sum();
-        all == u64::from(messages) && self.iter().last().is_some_and(|(_, timestamp)| timestamp == newest)
+        let total: u64 = self.iter().map(|(count, _)| u64::from(count)).sum();
+        total == u64::from(messages) && self.iter().last().is_some_and(|(_, timestamp)| timestamp == newest)
     }
 
     /// Counts the messages that were stored before `time`.

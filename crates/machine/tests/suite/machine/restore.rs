@@ -44,13 +44,16 @@ fn restoring_shard_accepts_only_its_restore_steps_in_order() {
     let (backup, _) = make_backup();
     let mut target = Driver::new(SHARD);
     let session = target.hello(1, 1);
-    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.head.clone())).unwrap();
+    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
     let create = common::create_topic("other", quorate_machine::TopicConfig::default());
     assert_eq!(reason(target.run(session, create).0), Reason::NamespaceRestoring);
     assert_eq!(reason(target.run_leader(Op::CloseShard { revision: 9 }).0), Reason::NamespaceRestoring);
     assert_eq!(reason(step(&mut target, OTHER, 1, RestoreStep::End)), Reason::InvalidArgument);
     assert_eq!(reason(step(&mut target, TOKEN, 2, RestoreStep::End)), Reason::InvalidArgument);
-    assert_eq!(reason(step(&mut target, TOKEN, 1, RestoreStep::Begin(backup.head))), Reason::InvalidArgument);
+    assert_eq!(
+        reason(step(&mut target, TOKEN, 1, RestoreStep::Begin(backup.header))),
+        Reason::InvalidArgument
+    );
     assert!(target.machine.clone().into_backup().is_none(), "a partly restored shard has no backup");
     // Node restarts and timer tasks do not disturb the restore.
     target.hello(1, 2);
@@ -64,7 +67,7 @@ fn restoring_shard_accepts_only_its_restore_steps_in_order() {
 fn inconsistent_rows_abort_the_restore() {
     let (backup, _) = make_backup();
     let mut target = Driver::new(SHARD);
-    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.head)).unwrap();
+    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header)).unwrap();
     // Restore a subscription without the rows of its messages, so that its counters contradict its pages.
     let subscriptions: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 7).collect();
     step(&mut target, TOKEN, 1, RestoreStep::Rows(subscriptions.clone())).unwrap();
@@ -81,7 +84,7 @@ fn inconsistent_rows_abort_the_restore() {
 fn restore_cannot_be_completed_after_a_step_failed_midway() {
     let (backup, _) = make_backup();
     let mut target = Driver::new(SHARD);
-    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.head)).unwrap();
+    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header)).unwrap();
     // The topic's row is loaded before the unknown row is refused. A shard with only that topic would be consistent.
     let mut rows: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 4).collect();
     rows.push(EncodedRow { key: vec![99], value: vec![1] });
@@ -95,7 +98,7 @@ fn restore_cannot_be_completed_after_a_step_failed_midway() {
 fn backup_with_huge_counters_is_refused() {
     let (backup, _) = make_backup();
     for which in 0..4 {
-        let mut head = backup.head.clone();
+        let mut head = backup.header.clone();
         match which {
             0 => head.last_topic = u64::MAX,
             1 => head.last_subscription = u64::MAX,
@@ -114,7 +117,7 @@ fn duplicate_and_invalid_rows_are_refused() {
     // A refused step ends the restore, so each case needs its own shard.
     let with_rows = || {
         let mut target = Driver::new(SHARD);
-        step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.head.clone())).unwrap();
+        step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
         step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows.clone())).unwrap();
         target
     };
@@ -149,13 +152,13 @@ fn restore_into_a_used_or_different_shard_is_refused() {
     let session = used.hello(1, 1);
     used.create_topic(session, "mine");
     assert_eq!(
-        reason(step(&mut used, TOKEN, 0, RestoreStep::Begin(backup.head.clone()))),
+        reason(step(&mut used, TOKEN, 0, RestoreStep::Begin(backup.header.clone()))),
         Reason::InvalidArgument
     );
     let shards = quorate_types::Shards::new(2).unwrap();
     let other_shard = ShardPlace { shard: 1, shards };
     let mut target = Driver::new(SHARD);
-    let head = quorate_machine::ShardHeader { place: other_shard, ..backup.head };
+    let head = quorate_machine::ShardHeader { place: other_shard, ..backup.header };
     assert_eq!(reason(step(&mut target, TOKEN, 0, RestoreStep::Begin(head))), Reason::InvalidArgument);
 }
 

@@ -277,7 +277,7 @@ fn second_extension_at_the_same_time_changes_no_lease() {
         driver.machine.take_changes();
         let (result, _) = driver.settle(consumer, 5, 8, 1, Verdict::Extend);
         assert_eq!((result.settled, result.stale), (4, 0));
-        driver.machine.changed_rows()
+        driver.machine.changed_row_count()
     };
     driver.time += 10;
     let (first, second) = (extend(&mut driver), extend(&mut driver));

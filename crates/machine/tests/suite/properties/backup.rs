@@ -20,7 +20,7 @@ pub(crate) fn backup_and_restore(
     let mut target = Driver::with_limits(SHARD, limits(transitions_max));
     target.hello(1, 1);
     let backup = source.machine.clone().into_backup().unwrap();
-    let mut steps = vec![(RestoreStep::Begin(backup.head), Bytes::new())];
+    let mut steps = vec![(RestoreStep::Begin(backup.header), Bytes::new())];
     steps.extend(backup.rows.chunks(rows_max).map(rows));
     for entry in backup.entries {
         let (_, batch) = &source.log[usize::try_from(entry.index()).unwrap()];

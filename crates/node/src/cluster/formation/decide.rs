@@ -3,6 +3,9 @@
 //!
 //! A new cluster forms only when *every* listed node answers that its data directory is empty and that it has the same
 //! peer list. A node that is down might already belong to a cluster, so no cluster forms without its answer.
+//!
+//! An *incarnation* identifies one data directory of a node. The *founders* are the incarnations that formed the
+//! cluster.
 
 use quorate_machine::NodeRecord;
 use quorate_types::{ClusterId, NodeId};
@@ -55,14 +58,14 @@ pub(crate) enum Decision {
     },
 }
 
-/// Decides the next step for the node `me`, whose configured peer list is `list`.
+/// Decides the next step for the node `me`, whose configured peer list is `peer_list`.
 ///
 /// `reports` has the answers of the other nodes; a listed node without an entry has not answered. If `may_form` is
 /// false, the node only joins an existing cluster.
 #[must_use]
 pub(crate) fn decide(
     me: &NodeRecord,
-    list: &PeerList,
+    peer_list: &PeerList,
     may_form: bool,
     reports: &BTreeMap<NodeId, PeerState>,
 ) -> Decision {
@@ -80,9 +83,9 @@ pub(crate) fn decide(
         );
     }
     let mut records = vec![me.clone()];
-    for (node, address) in list.iter().filter(|(node, _)| **node != me.node) {
+    for (node, address) in peer_list.iter().filter(|(node, _)| **node != me.node) {
         match reports.get(node) {
-            Some(PeerState::Empty { record, peers }) if record.node == *node && peers == list => {
+            Some(PeerState::Empty { record, peers }) if record.node == *node && peers == peer_list => {
                 records.push(record.clone());
             }
             Some(PeerState::Empty { record, .. }) if record.node != *node => {
@@ -105,23 +108,23 @@ pub(crate) fn decide(
 /// Returns the IDs of the peers' clusters. A recovered cluster supersedes its former IDs: peers that still use one of
 /// those were left out of the recovery, and are ignored.
 fn clusters(reports: &BTreeMap<NodeId, PeerState>) -> BTreeSet<ClusterId> {
-    let mut found = BTreeSet::new();
-    let mut replaced = BTreeSet::new();
+    let mut cluster_ids = BTreeSet::new();
+    let mut superseded_ids = BTreeSet::new();
     for peer in reports.values() {
         if let PeerState::Formed { cluster, former_ids, .. } = peer {
-            found.insert(*cluster);
-            replaced.extend(former_ids);
+            cluster_ids.insert(*cluster);
+            superseded_ids.extend(former_ids);
         }
     }
-    found.difference(&replaced).copied().collect()
+    cluster_ids.difference(&superseded_ids).copied().collect()
 }
 
 /// Decides how to enter an existing cluster: as a founder if it was formed with this incarnation, otherwise as a
 /// learner.
 fn enter_existing(me: &NodeRecord, cluster: ClusterId, reports: &BTreeMap<NodeId, PeerState>) -> Decision {
     let founders = reports.values().find_map(|s| match s {
-        PeerState::Formed { founders, cluster: theirs, .. }
-            if *theirs == cluster
+        PeerState::Formed { founders, cluster: peer_cluster, .. }
+            if *peer_cluster == cluster
                 && founders.iter().any(|r| r.node == me.node && r.incarnation == me.incarnation) =>
         {
             Some(founders.clone())

@@ -39,22 +39,22 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn find_cluster(
     identity: &mut Identity,
     me: &NodeRecord,
-    (list, may_form): (&PeerList, bool),
+    (peer_list, may_form): (&PeerList, bool),
     disk: &dyn Disk,
     pool: &PeerPool,
     entropy: &dyn Entropy,
 ) -> Result<ClusterId, IdentityError> {
-    let mut waiting_for = String::new();
+    let mut logged_reason = String::new();
     loop {
         if let Some(cluster) = identity.cluster {
             return Ok(cluster);
         }
-        let reports = identify_all(me, list, pool).await;
-        match decide(me, list, may_form, &reports) {
+        let reports = identify_all(me, peer_list, pool).await;
+        match decide(me, peer_list, may_form, &reports) {
             Decision::Wait(reason) => {
-                if reason != waiting_for {
+                if reason != logged_reason {
                     tracing::info!(node = %me.node, %reason, "waiting for a cluster");
-                    waiting_for = reason;
+                    logged_reason = reason;
                 }
                 sleep(POLL_INTERVAL).await;
                 continue;
@@ -81,8 +81,8 @@ pub(crate) async fn find_cluster(
 
 /// Formats the list as `id=address` strings, the form in which peers exchange it.
 #[must_use]
-pub(crate) fn format_peer_list(list: &PeerList) -> Vec<String> {
-    list.iter().map(|(node, address)| format!("{node}={address}")).collect()
+pub(crate) fn format_peer_list(peer_list: &PeerList) -> Vec<String> {
+    peer_list.iter().map(|(node, address)| format!("{node}={address}")).collect()
 }
 
 /// Parses `id=address` strings. Malformed entries are skipped.
@@ -100,46 +100,50 @@ pub(crate) struct ForeignPeer {
     pub(crate) node: NodeId,
     pub(crate) cluster: ClusterId,
     /// True if the peer's cluster is this node's cluster, recovered without this node.
-    pub(crate) recovered: bool,
+    pub(crate) is_recovered: bool,
 }
 
 /// Polls the listed peers until one belongs to a different cluster. Peers with an ID in `former_ids` do not count: a
 /// recovery of this cluster left them out.
 pub(crate) async fn wait_for_foreign_peer(
     me: &NodeRecord,
-    list: &PeerList,
+    peer_list: &PeerList,
     pool: &PeerPool,
-    (ours, left_behind): (ClusterId, &[ClusterId]),
+    (own_cluster, own_former_ids): (ClusterId, &[ClusterId]),
 ) -> ForeignPeer {
     loop {
-        let reports = identify_all(me, list, pool).await;
+        let reports = identify_all(me, peer_list, pool).await;
         let foreign = reports.iter().find_map(|(node, s)| match s {
             PeerState::Formed { cluster, former_ids, .. }
-                if *cluster != ours && !left_behind.contains(cluster) =>
+                if *cluster != own_cluster && !own_former_ids.contains(cluster) =>
             {
-                Some(ForeignPeer { node: *node, cluster: *cluster, recovered: former_ids.contains(&ours) })
+                Some(ForeignPeer {
+                    node: *node,
+                    cluster: *cluster,
+                    is_recovered: former_ids.contains(&own_cluster),
+                })
             }
             _ => None,
         });
         if let Some(foreign) = foreign {
             return foreign;
         }
-        let all_answered = reports.values().all(|s| *s != PeerState::Unreachable);
-        sleep(if all_answered { RECOVERY_CHECK_INTERVAL } else { FOREIGN_CHECK_INTERVAL }).await;
+        let have_all_answered = reports.values().all(|s| *s != PeerState::Unreachable);
+        sleep(if have_all_answered { RECOVERY_CHECK_INTERVAL } else { FOREIGN_CHECK_INTERVAL }).await;
     }
 }
 
-async fn identify_all(me: &NodeRecord, list: &PeerList, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
-    let others = list.iter().filter(|(node, _)| **node != me.node);
-    let asks =
-        others.map(|(node, address)| async move { (*node, identify_peer(me, list, address, pool).await) });
-    join_all(asks).await.into_iter().collect()
+async fn identify_all(me: &NodeRecord, peer_list: &PeerList, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
+    let others = peer_list.iter().filter(|(node, _)| **node != me.node);
+    let requests = others
+        .map(|(node, address)| async move { (*node, identify_peer(me, peer_list, address, pool).await) });
+    join_all(requests).await.into_iter().collect()
 }
 
-async fn identify_peer(me: &NodeRecord, list: &PeerList, address: &str, pool: &PeerPool) -> PeerState {
+async fn identify_peer(me: &NodeRecord, peer_list: &PeerList, address: &str, pool: &PeerPool) -> PeerState {
     let Ok(mut client) = pool.client(address) else { return PeerState::Unreachable };
     let request =
-        IdentifyRequest { source: record_to_proto(me).member, configured_peers: format_peer_list(list) };
+        IdentifyRequest { source: record_to_proto(me).member, configured_peers: format_peer_list(peer_list) };
     match timeout(IDENTIFY_TIMEOUT, client.identify(request)).await {
         Ok(Ok(response)) => parse_peer_state(response.into_inner()),
         Ok(Err(_)) | Err(_) => PeerState::Unreachable,

@@ -1,4 +1,7 @@
 //! Collects queued operations into the next Raft entry, up to the size limit of an entry.
+//!
+//! A *settlement* is a consumer's ack, nack, reject or release. An operation's message payloads are its *fragment*, and
+//! the fragments of one entry form the entry's *block*.
 
 use super::{ReplyTo, Submission};
 use crate::observe::traces::Spans;
@@ -67,12 +70,12 @@ pub(super) struct EntryBuilder {
     queued: Vec<QueuedOp>,
     size: Size,
     /// Number of queued operations that are not settlements.
-    latency_sensitive: usize,
+    latency_sensitive_ops: usize,
     /// The first operation that did not fit. It starts the following entry.
     overflow: Option<QueuedOp>,
     /// Set if `queued` starts with operations that exceeded the previous entry's `entry_steps_max`. The next
     /// entry then counts as full, so that these operations do not wait for more to arrive.
-    left_over: bool,
+    has_deferred_ops: bool,
 }
 
 /// For each operation of a proposed entry, in order: its reply channel, its budget permit and its trace spans.
@@ -92,7 +95,7 @@ impl EntryBuilder {
         let size = self.size.plus(queued.size);
         if size.is_within(max) || self.queued.is_empty() {
             self.size = size;
-            self.latency_sensitive += usize::from(queued.is_latency_sensitive());
+            self.latency_sensitive_ops += usize::from(queued.is_latency_sensitive());
             self.queued.push(queued);
         } else {
             self.overflow = Some(queued);
@@ -102,7 +105,7 @@ impl EntryBuilder {
     /// Returns whether the entry has no room for more operations.
     pub(super) fn is_full(&self, max: Size) -> bool {
         let Size { bytes, messages } = self.size;
-        self.overflow.is_some() || self.left_over || bytes >= max.bytes || messages >= max.messages
+        self.overflow.is_some() || self.has_deferred_ops || bytes >= max.bytes || messages >= max.messages
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -112,7 +115,7 @@ impl EntryBuilder {
     /// Returns whether only settlements (such as acks) are queued. They may be delayed: no publisher waits for
     /// them, and a consumer waits only if it has used up its credit.
     pub(super) fn can_linger(&self) -> bool {
-        self.latency_sensitive == 0
+        self.latency_sensitive_ops == 0
     }
 
     /// The operations for the next entry, in order.
@@ -124,7 +127,7 @@ impl EntryBuilder {
     pub(super) fn take(&mut self, count: usize, max: Size) -> EntryContents {
         let Self { mut queued, overflow, .. } = std::mem::take(self);
         let rest = queued.split_off(count);
-        self.left_over = !rest.is_empty();
+        self.has_deferred_ops = !rest.is_empty();
         rest.into_iter().chain(overflow).for_each(|queued| self.push(queued, max));
         let mut ops: Vec<Envelope> = Vec::with_capacity(queued.len());
         let mut fragments: Vec<Rope> = Vec::with_capacity(queued.len());

@@ -1,4 +1,5 @@
-//! The batcher collects the operations of all gateways into Raft entries while this node leads a group.
+//! The batcher collects operations into Raft entries while this node leads a group. The operations come from the
+//! *gateways* of all nodes, which accept the clients' requests.
 //!
 //! It proposes the next entry when the leader's own fsync of the previous entry has finished, or when enough operations
 //! for a full entry are queued. So a single operation is proposed at once, and under load each entry contains the

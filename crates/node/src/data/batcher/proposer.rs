@@ -32,8 +32,9 @@ pub(crate) trait Proposer: Send + Sync + 'static {
     /// Returns the leader's timestamp for the next entry.
     fn timestamp(&self) -> Millis;
 
-    /// Proposes an entry, ordered after all earlier proposals. `block` is true if the entry contains message payloads.
-    fn propose(&self, entry: Bytes, block: bool) -> BoxFuture<'_, Result<Proposed, Refusal>>;
+    /// Proposes an entry, ordered after all earlier proposals. `has_block` is true if the entry contains message
+    /// payloads.
+    fn propose(&self, entry: Bytes, has_block: bool) -> BoxFuture<'_, Result<Proposed, Refusal>>;
 }
 
 /// The [`Proposer`] for a real Raft group.
@@ -62,7 +63,7 @@ pub(crate) fn propose_error_to_refusal(error: &ProposeError) -> Refusal {
 
 impl Proposer for GroupProposer {
     fn check_leader(&self) -> Result<(), Refusal> {
-        if self.group.leadership().borrow().me {
+        if self.group.leadership().borrow().is_leader {
             return Ok(());
         }
         Err(Refusal::new(Reason::NotLeader, format!("this node does not lead group {}", self.group.id())))
@@ -78,13 +79,13 @@ impl Proposer for GroupProposer {
         self.clock.timestamp(self.group.id(), term, &voters, self.me)
     }
 
-    fn propose(&self, entry: Bytes, block: bool) -> BoxFuture<'_, Result<Proposed, Refusal>> {
+    fn propose(&self, entry: Bytes, has_block: bool) -> BoxFuture<'_, Result<Proposed, Refusal>> {
         Box::pin(async move {
             let proposal =
-                self.group.propose(entry, block).await.map_err(|e| propose_error_to_refusal(&e))?;
-            let decided = proposal.outcome;
+                self.group.propose(entry, has_block).await.map_err(|e| propose_error_to_refusal(&e))?;
+            let raft_outcome = proposal.outcome;
             let outcome = async move {
-                decided.await.map(|(_, replies)| replies).map_err(|e| propose_error_to_refusal(&e))
+                raft_outcome.await.map(|(_, replies)| replies).map_err(|e| propose_error_to_refusal(&e))
             };
             Ok(Proposed { flushed: proposal.flushed, outcome: Box::pin(outcome) })
         })

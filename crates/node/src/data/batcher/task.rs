@@ -1,4 +1,7 @@
 //! The batcher's task, which builds and proposes Raft entries, and the handle through which operations are submitted.
+//!
+//! A *settlement* is a consumer's ack, nack, reject or release. An operation's message payloads are its *fragment*, and
+//! the fragments of one entry form the entry's *block*.
 
 use super::entry_builder::{EntryBuilder, EntryContents, QueuedOp, Size, Waiters};
 use super::{Outcome, Proposed, Proposer, ReplyTo};
@@ -13,7 +16,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// The fixed overhead in bytes that is counted for each operation, so that the byte limit also bounds many small ones.
-pub(super) const OP_BYTES: usize = 128;
+pub(super) const OP_OVERHEAD_BYTES: usize = 128;
 
 /// How many times a batch of only settlements yields to other tasks, to collect more operations, before it is proposed.
 const LINGER_YIELDS: usize = 4;
@@ -72,7 +75,7 @@ pub(crate) struct Submission {
 impl Submission {
     /// The bytes that this operation counts towards the batcher's budget and the size of an entry.
     pub(super) fn bytes(&self) -> usize {
-        self.fragment.len() + self.envelope.op.heap_bytes() + OP_BYTES
+        self.fragment.len() + self.envelope.op.heap_bytes() + OP_OVERHEAD_BYTES
     }
 }
 
@@ -136,13 +139,13 @@ impl Batcher {
         }
         let spans = self.start_spans(&submission);
         let bytes = submission.bytes();
-        // The services limit an operation to far less than u32::MAX bytes. Cap the request at the whole budget, or it
-        // would wait forever.
-        let room = u32::try_from(bytes.min(self.budget_bytes)).unwrap_or(u32::MAX);
-        let Ok(room) = Arc::clone(&self.budget).acquire_many_owned(room).await else {
+        // The services limit an operation to far less than u32::MAX bytes. Ask for at most the whole budget, because a
+        // larger request would wait forever.
+        let permit_bytes = u32::try_from(bytes.min(self.budget_bytes)).unwrap_or(u32::MAX);
+        let Ok(permit) = Arc::clone(&self.budget).acquire_many_owned(permit_bytes).await else {
             return submission.reply.send(Outcome::Retry(stopping()));
         };
-        let queued = QueuedOp::new(submission, room, spans);
+        let queued = QueuedOp::new(submission, permit, spans);
         if let Err(mpsc::error::SendError(queued)) = self.tx.send(queued).await {
             queued.submission.reply.send(Outcome::Retry(stopping()));
         }
@@ -211,10 +214,11 @@ impl Task {
     }
 
     fn should_propose(&self) -> bool {
-        let free = self.flushing.is_none() && (self.in_flight.is_empty() || !self.builder.can_linger());
+        let may_propose_early =
+            self.flushing.is_none() && (self.in_flight.is_empty() || !self.builder.can_linger());
         !self.builder.is_empty()
             && self.in_flight.len() < self.options.entries_in_flight_max
-            && (free || self.is_full())
+            && (may_propose_early || self.is_full())
     }
 
     /// While only settlements are queued, yields to other tasks a few times and collects the operations that they
@@ -239,9 +243,9 @@ impl Task {
         };
         let EntryContents { ops, fragments, waiters } = self.builder.take(count, self.options.entry_max());
         let bytes = entry::encode_parts(self.proposer.timestamp(), &ops, &fragments);
-        let block = !fragments.is_empty();
+        let has_block = !fragments.is_empty();
         self.metrics.entry_proposed(ops.len(), bytes.len());
-        match self.proposer.propose(bytes, block).await {
+        match self.proposer.propose(bytes, has_block).await {
             Ok(Proposed { flushed, outcome }) => {
                 self.flushing = Some(flushed);
                 self.in_flight.push_back(Box::pin(async move { (waiters, outcome.await) }));

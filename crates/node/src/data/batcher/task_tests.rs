@@ -330,7 +330,7 @@ async fn non_leader_refuses_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_queue_lets_operations_wait_in_order_until_there_is_room() {
-    let tick_bytes = OP_BYTES + Op::Tick.heap_bytes();
+    let tick_bytes = OP_OVERHEAD_BYTES + Op::Tick.heap_bytes();
     let mut fixture = Fixture::new(BatcherOptions { bytes_max: 2 * tick_bytes, ..BatcherOptions::default() });
     fixture.tick(1);
     let mut first = fixture.next_entry().await;
@@ -354,14 +354,16 @@ async fn a_full_queue_lets_operations_wait_in_order_until_there_is_room() {
 
 #[tokio::test(start_paused = true)]
 async fn an_operation_larger_than_the_queue_is_taken_when_it_is_empty() {
-    let mut fixture = Fixture::new(BatcherOptions { bytes_max: OP_BYTES, ..BatcherOptions::default() });
+    let mut fixture =
+        Fixture::new(BatcherOptions { bytes_max: OP_OVERHEAD_BYTES, ..BatcherOptions::default() });
     fixture.publish(1, 1, b"larger");
     assert_eq!(fixture.next_entry().await.batch.block, "larger");
 }
 
 #[tokio::test(start_paused = true)]
 async fn stop_fails_operations_waiting_for_budget() {
-    let mut fixture = Fixture::new(BatcherOptions { bytes_max: OP_BYTES, ..BatcherOptions::default() });
+    let mut fixture =
+        Fixture::new(BatcherOptions { bytes_max: OP_OVERHEAD_BYTES, ..BatcherOptions::default() });
     fixture.tick(1);
     let _first = fixture.next_entry().await;
     let waiting = tokio::spawn(fixture.submitting(2, Op::Tick, Rope::new()));

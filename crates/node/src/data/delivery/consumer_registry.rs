@@ -1,7 +1,8 @@
 //! Tracks the consumers of one group that are connected to this node, routes granted leases to them, and reconciles
 //! them with the replicated state. Does no I/O.
 //!
-//! A consumer is identified by the node's session with the group and a number that the node assigns.
+//! A consumer is identified by the node's session with the group and a number that the node assigns. A *lease* assigns
+//! a message to one consumer, and a *run* ([`LeaseRun`]) is the leases of consecutive messages.
 
 use quorate_machine::LeaseRun;
 use quorate_types::{ConsumerId, Limits, Reason, Refusal, SessionId};
@@ -23,16 +24,16 @@ struct Entry {
     /// The node's session in which the consumer attached. `None` until the attach is answered.
     session: Option<SessionId>,
     /// When the attach was answered.
-    attached: Option<Instant>,
+    attached_at: Option<Instant>,
     runs: mpsc::Sender<LeaseRun>,
     close: Option<oneshot::Sender<Refusal>>,
     /// Number of messages granted to the consumer so far, as far as this node knows.
-    granted: u64,
+    granted_count: u64,
     /// True once the local replica has listed the consumer. If it is missing after that, it was removed; before that,
     /// the replica may just be lagging.
     seen_in_state: bool,
     /// Set when the connection has ended: the number of messages that were written to it.
-    ended: Option<u64>,
+    written_at_disconnect: Option<u64>,
 }
 
 /// The result of reconciling with the replicated state.
@@ -64,22 +65,22 @@ impl ConsumerRegistry {
         let (close, closed) = oneshot::channel();
         let entry = Entry {
             session: None,
-            attached: None,
+            attached_at: None,
             runs: runs_tx,
             close: Some(close),
-            granted: 0,
+            granted_count: 0,
             seen_in_state: false,
-            ended: None,
+            written_at_disconnect: None,
         };
         self.entries.insert(number, entry);
         ConsumerChannel { runs, closed }
     }
 
     /// Records that the consumer's attach succeeded.
-    pub(super) fn attached(&mut self, consumer: ConsumerId) {
+    pub(super) fn record_attach(&mut self, consumer: ConsumerId) {
         if let Some(entry) = self.entries.get_mut(&consumer.number) {
             entry.session = Some(consumer.session);
-            entry.attached = Some(Instant::now());
+            entry.attached_at = Some(Instant::now());
             if self.session != Some(consumer.session) {
                 entry.close(&session_ended());
             }
@@ -88,9 +89,9 @@ impl ConsumerRegistry {
 
     /// Records that the connection ended after `written` messages. The entry stays until the state no longer lists the
     /// consumer.
-    pub(super) fn ended(&mut self, number: u64, written: u64) {
+    pub(super) fn record_disconnect(&mut self, number: u64, written: u64) {
         if let Some(entry) = self.entries.get_mut(&number) {
-            entry.ended = Some(written);
+            entry.written_at_disconnect = Some(written);
             entry.close = None;
         }
     }
@@ -101,8 +102,8 @@ impl ConsumerRegistry {
     }
 
     /// Returns the number of connected consumers.
-    pub(super) fn connected(&self) -> usize {
-        self.entries.values().filter(|p| p.ended.is_none()).count()
+    pub(super) fn connected_count(&self) -> usize {
+        self.entries.values().filter(|p| p.written_at_disconnect.is_none()).count()
     }
 
     /// Queues granted leases for a consumer. Returns true if the caller must reconcile, because an earlier grant was
@@ -114,13 +115,13 @@ impl ConsumerRegistry {
         // The consumer has no connection here. Reconciling detaches it.
         let Some(entry) = self.entries.get_mut(&consumer.number) else { return true };
         entry.seen_in_state = true;
-        entry.ended.is_none() && runs.iter().any(|run| !entry.queue(*run, false))
+        entry.written_at_disconnect.is_none() && runs.iter().any(|run| !entry.queue(*run, false))
     }
 
     /// Closes a consumer that the state machine has removed.
     pub(super) fn close(&mut self, consumer: ConsumerId, refusal: &Refusal) {
-        let ours = self.session == Some(consumer.session);
-        if let Some(entry) = self.entries.get_mut(&consumer.number).filter(|_| ours) {
+        let is_current_session = self.session == Some(consumer.session);
+        if let Some(entry) = self.entries.get_mut(&consumer.number).filter(|_| is_current_session) {
             entry.seen_in_state = true;
             entry.close(refusal);
         }
@@ -142,41 +143,45 @@ impl ConsumerRegistry {
         for entry in self.entries.values_mut().filter(|p| p.session.is_some() && p.session != session) {
             entry.close(&session_ended());
         }
-        self.entries.retain(|_, p| p.ended.is_none() || p.session == session);
+        self.entries.retain(|_, p| p.written_at_disconnect.is_none() || p.session == session);
     }
 
-    /// Reconciles the connected consumers with `attached`, the consumers in the replicated state. Queues missed leases,
-    /// closes consumers that the state no longer lists, and returns the listed consumers that have no connection.
+    /// Reconciles the connected consumers with `listed_consumers`, the consumers in the replicated state. Queues missed
+    /// leases, closes consumers that the state no longer lists, and returns the listed consumers that have no
+    /// connection.
     ///
     /// The state includes every operation confirmed before `current_as_of`. So a consumer that attached before then and
     /// is not listed has been removed, even if this replica never saw it: an installed snapshot may cover both its
     /// attach and its removal.
     pub(super) fn reconcile(
         &mut self,
-        attached: &[ConsumerId],
+        listed_consumers: &[ConsumerId],
         current_as_of: Option<Instant>,
         leases: impl Fn(ConsumerId) -> Vec<LeaseRun>,
     ) -> Differences {
         let Some(session) = self.session else { return Differences::default() };
-        let ours = || attached.iter().filter(|c| c.session == session);
+        let current_consumers = || listed_consumers.iter().filter(|c| c.session == session);
         let mut differences = Differences::default();
-        for &consumer in ours() {
+        for &consumer in current_consumers() {
             match self.entries.get_mut(&consumer.number) {
                 None => differences.detach.push((consumer, 0)),
-                Some(Entry { ended: Some(written), .. }) => differences.detach.push((consumer, *written)),
+                Some(Entry { written_at_disconnect: Some(written), .. }) => {
+                    differences.detach.push((consumer, *written))
+                }
                 Some(entry) => {
                     entry.seen_in_state = true;
                     leases(consumer).into_iter().all(|run| entry.queue(run, true));
                 }
             }
         }
-        let present = |number: u64| ours().any(|c| c.number == number);
-        let gone = |p: &Entry| p.session.is_some() && (p.seen_in_state || p.attached < current_as_of);
-        for (_, entry) in self.entries.iter_mut().filter(|(n, p)| gone(p) && !present(**n)) {
+        let is_listed = |number: u64| current_consumers().any(|c| c.number == number);
+        let must_be_listed =
+            |p: &Entry| p.session.is_some() && (p.seen_in_state || p.attached_at < current_as_of);
+        for (_, entry) in self.entries.iter_mut().filter(|(n, p)| must_be_listed(p) && !is_listed(**n)) {
             let text = "the cluster no longer has this consumer: attach again";
             entry.close(&Refusal::new(Reason::ConsumerNotFound, text));
         }
-        self.entries.retain(|number, entry| entry.ended.is_none() || present(*number));
+        self.entries.retain(|number, entry| entry.written_at_disconnect.is_none() || is_listed(*number));
         differences
     }
 }
@@ -186,22 +191,22 @@ impl Entry {
     /// is missing. With `allow_gap`, missing grants are known to be no longer leased and are skipped.
     fn queue(&mut self, mut run: LeaseRun, allow_gap: bool) -> bool {
         let end = run.granted_before.saturating_add(run.count);
-        if end <= self.granted {
+        if end <= self.granted_count {
             return true;
         }
-        if run.granted_before > self.granted && !allow_gap {
+        if run.granted_before > self.granted_count && !allow_gap {
             return false;
         }
-        let known = self.granted.saturating_sub(run.granted_before);
-        run.position += known;
-        run.offset += known;
-        run.count -= known;
-        run.granted_before += known;
-        let queued = self.runs.try_send(run).is_ok();
-        if queued {
-            self.granted = end;
+        let already_queued = self.granted_count.saturating_sub(run.granted_before);
+        run.position += already_queued;
+        run.offset += already_queued;
+        run.count -= already_queued;
+        run.granted_before += already_queued;
+        let is_queued = self.runs.try_send(run).is_ok();
+        if is_queued {
+            self.granted_count = end;
         }
-        queued
+        is_queued
     }
 
     fn close(&mut self, refusal: &Refusal) {

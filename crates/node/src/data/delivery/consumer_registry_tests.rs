@@ -23,7 +23,7 @@ fn run(granted_before: u64, count: u64) -> LeaseRun {
 fn attach(registry: &mut ConsumerRegistry, number: u64) -> ConsumerChannel {
     registry.session_changed(Some(SESSION));
     let channel = registry.register(number);
-    registry.attached(consumer(number));
+    registry.record_attach(consumer(number));
     channel
 }
 
@@ -41,7 +41,7 @@ fn leases_granted_before_attach_reply_are_delivered() {
     registry.session_changed(Some(SESSION));
     let mut channel = registry.register(1);
     assert!(!registry.deliver(consumer(1), &[run(0, 3)]));
-    registry.attached(consumer(1));
+    registry.record_attach(consumer(1));
     assert_eq!(received(&mut channel), [run(0, 3)]);
 }
 
@@ -80,7 +80,7 @@ fn reconciling_delivers_no_duplicates() {
 fn consumer_without_connection_is_detached_with_written_count() {
     let mut registry = ConsumerRegistry::default();
     let _channel = attach(&mut registry, 1);
-    registry.ended(1, 42);
+    registry.record_disconnect(1, 42);
     let differences = registry.reconcile(&[consumer(1), consumer(2)], None, no_leases);
     assert_eq!(differences.detach, [(consumer(1), 42), (consumer(2), 0)]);
     assert_eq!(registry.reconcile(&[], None, no_leases), Differences::default());
@@ -127,7 +127,7 @@ fn a_new_session_closes_the_consumers_of_the_old_one() {
     registry.session_changed(Some(SessionId::new(8)));
     assert_eq!(channel.closed.try_recv().unwrap().reason, Reason::Unavailable);
     let mut late = registry.register(2);
-    registry.attached(consumer(2));
+    registry.record_attach(consumer(2));
     assert_eq!(late.closed.try_recv().unwrap().reason, Reason::Unavailable);
 }
 

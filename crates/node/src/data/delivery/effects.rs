@@ -1,4 +1,5 @@
-//! Routes the effects of applied log entries from consensus to the `Delivery` of each group.
+//! Routes the effects of applied log entries from consensus to the `Delivery` of each group. An *effect* is an action
+//! that the state machine asks a node to perform, such as sending messages to a consumer.
 
 use super::Delivery;
 use quorate_consensus::{EffectSink, GroupEvent};
@@ -42,13 +43,13 @@ impl EffectRouter {
 
 impl EffectSink for EffectRouter {
     fn emit(&self, event: GroupEvent) {
-        let placement = match &event {
+        let has_system_changed = match &event {
             GroupEvent::Effects { effects, .. } => {
                 effects.iter().any(|e| matches!(e, Effect::PlacementChanged))
             }
             GroupEvent::CaughtUp { group } | GroupEvent::Installed { group, .. } => *group == GroupId::SYSTEM,
         };
-        if placement {
+        if has_system_changed {
             self.placement.send_modify(|n| *n += 1);
         }
         let delivery = self.lock().get(&event.group()).cloned();

@@ -1,8 +1,10 @@
 //! Reads a range of a topic as runs of messages, ready to be sent to a client.
 //!
-//! Payloads are not copied, except that dead letters and forwarded messages get headers that describe their origin.
+//! Dead letters and forwarded messages get headers that describe their origin.
+//! Payloads are read from *blocks*: a block holds the payloads of one log entry.
 
 use super::{BlockReader, MessageSource, origin_headers};
+use crate::net::Admission;
 use bytes::Bytes;
 use quorate_machine::BlockSlice;
 use quorate_types::{Refusal, SubscriptionName, TopicId};
@@ -58,8 +60,16 @@ impl MessageReader {
         Self { reader: BlockReader::new(messages), subscription: None }
     }
 
-    /// Reads for consumers of this subscription. Its own dead letters, when they return to it, appear with their
-    /// original topic, offset and timestamp, and without dead-letter headers.
+    /// Applies the memory limits of a client's connection. `admission` is `None` if another node proxied the call.
+    pub(crate) fn for_client(mut self, admission: Option<Arc<Admission>>) -> Self {
+        if let Some(admission) = admission {
+            self.reader.limit_to(admission);
+        }
+        self
+    }
+
+    /// Makes the reader serve consumers of `subscription`. Messages that this subscription dead-lettered and that are
+    /// delivered to it again appear with their original topic, offset and timestamp, and without dead-letter headers.
     pub(crate) fn for_subscription(self, subscription: SubscriptionName) -> Self {
         Self { subscription: Some(subscription), ..self }
     }
@@ -80,7 +90,7 @@ impl MessageReader {
         let Some((name, slices)) = self.locate(topic, offset, result.end) else { return Ok(result) };
         let (mut slices, mut remaining_bytes, mut last_missing) = (slices, bytes_max, None);
         while let Some(slice) = slices.pop_front() {
-            let Some(mut next) = self.read_run(&name, &slice).await? else {
+            let Some(mut message_run) = self.read_run(&name, &slice).await? else {
                 // The block may have been rewritten into another entry since it was located. Locate it again, once.
                 if last_missing.replace((slice.index, slice.offset)) != Some((slice.index, slice.offset)) {
                     slices = self
@@ -89,16 +99,17 @@ impl MessageReader {
                 }
                 continue;
             };
-            let fits = count_fitting(&next.run.messages, remaining_bytes, result.runs.is_empty());
-            let is_complete = fits == next.run.messages.len();
+            let fitting_count =
+                count_fitting(&message_run.run.messages, remaining_bytes, result.runs.is_empty());
+            let is_complete = fitting_count == message_run.run.messages.len();
             if !is_complete {
-                next.run.messages.truncate(fits);
-                next.bytes = next.run.messages.iter().map(Bytes::len).sum();
-                result.end = next.end();
+                message_run.run.messages.truncate(fitting_count);
+                message_run.bytes = message_run.run.messages.iter().map(Bytes::len).sum();
+                result.end = message_run.end();
             }
-            remaining_bytes = remaining_bytes.saturating_sub(next.bytes);
-            if fits > 0 {
-                result.runs.push(next);
+            remaining_bytes = remaining_bytes.saturating_sub(message_run.bytes);
+            if fitting_count > 0 {
+                result.runs.push(message_run);
             }
             if !is_complete {
                 break;
@@ -109,19 +120,20 @@ impl MessageReader {
 
     /// Returns the topic's name and the block slices that hold its messages in `offset..end`.
     fn locate(&self, topic: TopicId, offset: u64, end: u64) -> Option<(Arc<str>, VecDeque<BlockSlice>)> {
-        let located = self.reader.messages().locate(topic, offset, end.saturating_sub(offset));
-        Some((located.topic?, located.slices.into()))
+        let locations = self.reader.messages().locate(topic, offset, end.saturating_sub(offset));
+        Some((locations.topic?, locations.slices.into()))
     }
 
     async fn read_run(&mut self, topic: &str, slice: &BlockSlice) -> Result<Option<MessageRun>, Refusal> {
         let Some(mut messages) = self.reader.bodies(slice).await? else { return Ok(None) };
-        let death = slice.provenance.as_ref().and_then(|from| from.death());
-        let returned = death.is_some_and(|death| Some(&death.subscription) == self.subscription.as_ref());
-        let run = match slice.provenance.as_deref().filter(|_| returned) {
-            Some(from) => v1::Run {
-                topic: from.topic.to_string(),
-                first_offset: from.offset,
-                timestamp_ms: from.stored.get(),
+        let death = slice.provenance.as_ref().and_then(|origin| origin.death());
+        let is_own_dead_letter =
+            death.is_some_and(|death| Some(&death.subscription) == self.subscription.as_ref());
+        let run = match slice.provenance.as_deref().filter(|_| is_own_dead_letter) {
+            Some(origin) => v1::Run {
+                topic: origin.topic.to_string(),
+                first_offset: origin.offset,
+                timestamp_ms: origin.stored.get(),
                 messages,
             },
             None => {
@@ -136,14 +148,14 @@ impl MessageReader {
     }
 }
 
-/// Returns how many of the messages fit into `bytes_max`. If `first` is true, that is at least one.
-fn count_fitting(messages: &[Bytes], bytes_max: usize, first: bool) -> usize {
+/// Returns how many of the messages fit into `bytes_max`. If `is_first_run` is true, the result is at least one.
+fn count_fitting(messages: &[Bytes], bytes_max: usize, is_first_run: bool) -> usize {
     let mut bytes = 0;
-    let over = messages.iter().position(|message| {
+    let first_excess = messages.iter().position(|message| {
         bytes += message.len();
         bytes > bytes_max
     });
-    over.map_or(messages.len(), |at| if first { at.max(1) } else { at })
+    first_excess.map_or(messages.len(), |index| if is_first_run { index.max(1) } else { index })
 }
 
 #[cfg(test)]

@@ -12,16 +12,21 @@ pub(super) fn append(messages: &mut [Bytes], slice: &BlockSlice) {
     }
 }
 
-fn headers(provenance: &Provenance, offset: u64, at_ms: u64) -> Vec<v1::Header> {
+fn headers(provenance: &Provenance, offset: u64, timestamp_ms: u64) -> Vec<v1::Header> {
     match provenance.death() {
-        Some(death) => dead_letter_headers(provenance, death, offset, at_ms),
+        Some(death) => dead_letter_headers(provenance, death, offset, timestamp_ms),
         None => [("topic", provenance.topic.to_string()), ("offset", offset.to_string())]
             .map(|(name, value)| v1::Header { name: format!("quorate-origin-{name}"), value: value.into() })
             .to_vec(),
     }
 }
 
-fn dead_letter_headers(provenance: &Provenance, death: &Death, offset: u64, at_ms: u64) -> Vec<v1::Header> {
+fn dead_letter_headers(
+    provenance: &Provenance,
+    death: &Death,
+    offset: u64,
+    timestamp_ms: u64,
+) -> Vec<v1::Header> {
     let header = |name: &str, value: String| v1::Header {
         name: format!("quorate-dead-letter-{name}"),
         value: value.into(),
@@ -33,7 +38,7 @@ fn dead_letter_headers(provenance: &Provenance, death: &Death, offset: u64, at_m
         header("reason", death.reason.code().to_owned()),
         header("attempts", death.attempts.to_string()),
         header("stored-ms", provenance.stored.get().to_string()),
-        header("at-ms", at_ms.to_string()),
+        header("at-ms", timestamp_ms.to_string()),
     ]
 }
 

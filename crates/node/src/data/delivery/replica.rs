@@ -1,4 +1,7 @@
 //! The traits through which delivery and readers access a group's local replica, and their implementation.
+//!
+//! A *block* holds the message payloads of one log entry. A *run* ([`LeaseRun`]) is consecutive messages that are
+//! leased to one consumer.
 
 use crate::cluster::liveness::Liveness;
 use bytes::Bytes;
@@ -81,13 +84,13 @@ impl MessageSource for GroupReplica {
 
 impl Replica for GroupReplica {
     fn consumers(&self) -> Vec<ConsumerId> {
-        let attached = |m: &quorate_machine::Machine| m.shard().map(|s| s.consumers_on_node(self.me));
-        self.group.read(attached).unwrap_or_default().iter().map(|view| view.consumer).collect()
+        let read_consumers = |m: &quorate_machine::Machine| m.shard().map(|s| s.consumers_on_node(self.me));
+        self.group.read(read_consumers).unwrap_or_default().iter().map(|view| view.consumer).collect()
     }
 
     fn leases(&self, consumer: ConsumerId) -> Vec<LeaseRun> {
-        let leased = |m: &quorate_machine::Machine| m.shard().map(|s| s.leases_of(consumer));
-        let mut runs = self.group.read(leased).unwrap_or_default();
+        let read_leases = |m: &quorate_machine::Machine| m.shard().map(|s| s.leases_of(consumer));
+        let mut runs = self.group.read(read_leases).unwrap_or_default();
         runs.sort_unstable_by_key(|run| run.granted_before);
         runs
     }
@@ -101,7 +104,7 @@ impl Replica for GroupReplica {
     }
 
     fn current_as_of(&self) -> Option<Instant> {
-        if self.group.leadership().borrow().me {
+        if self.group.leadership().borrow().is_leader {
             // A leader has applied every operation that it has confirmed.
             return Some(Instant::now());
         }

@@ -1,4 +1,7 @@
 //! The delivery handle of a group, and the task that keeps its consumer registry consistent with the replicated state.
+//!
+//! To *reconcile* is to compare the two: the task queues leases that a consumer has missed, and detaches consumers that
+//! have no connection.
 
 use super::consumer_registry::{ConsumerChannel, ConsumerRegistry};
 use super::replica::Replica;
@@ -65,7 +68,7 @@ impl Delivery {
         Arc::clone(&self.inner.replica)
     }
 
-    /// Registers a consumer that is about to attach. Call [`Self::attached`] or [`Self::forget`] afterwards.
+    /// Registers a consumer that is about to attach. Call [`Self::record_attach`] or [`Self::forget`] afterwards.
     pub(crate) fn register(&self, number: u64) -> ConsumerChannel {
         let channel = self.inner.lock().register(number);
         // Wake the task: without consumers it sleeps too long to check liveness.
@@ -74,11 +77,11 @@ impl Delivery {
     }
 
     /// Records that the consumer's attach succeeded.
-    pub(crate) fn attached(&self, consumer: ConsumerId) {
+    pub(crate) fn record_attach(&self, consumer: ConsumerId) {
         let session = *self.inner.forwarder.session().borrow();
         let mut registry = self.inner.lock();
         registry.session_changed(session);
-        registry.attached(consumer);
+        registry.record_attach(consumer);
     }
 
     /// Removes a consumer whose attach was refused.
@@ -87,16 +90,16 @@ impl Delivery {
     }
 
     /// Detaches a consumer whose connection ended after `written` messages.
-    pub(crate) fn ended(&self, consumer: ConsumerId, written: u64) {
-        self.inner.lock().ended(consumer.number, written);
+    pub(crate) fn record_disconnect(&self, consumer: ConsumerId, written: u64) {
+        self.inner.lock().record_disconnect(consumer.number, written);
         // The answer is not awaited: if the detach fails, the next reconciliation sends it again.
         drop(self.inner.detach(consumer, written));
     }
 
     /// Records that a connection ended before its attach was answered. The attach may have succeeded, so the task
     /// reconciles.
-    pub(crate) fn abandoned(&self, number: u64) {
-        self.inner.lock().ended(number, 0);
+    pub(crate) fn record_abandoned_attach(&self, number: u64) {
+        self.inner.lock().record_disconnect(number, 0);
         self.inner.reconcile_needed.notify_one();
     }
 
@@ -106,8 +109,8 @@ impl Delivery {
     }
 
     /// Returns the number of connected consumers.
-    pub(crate) fn connected(&self) -> usize {
-        self.inner.lock().connected()
+    pub(crate) fn connected_count(&self) -> usize {
+        self.inner.lock().connected_count()
     }
 
     /// Handles an event of the replica. Does not block.
@@ -116,14 +119,14 @@ impl Delivery {
             return self.inner.reconcile_needed.notify_one();
         };
         let me = self.inner.me;
-        let mut missed = false;
+        let mut needs_reconcile = false;
         let mut registry = self.inner.lock();
         // The forwarder publishes a new session before it sends the first attach in that session.
         registry.session_changed(*self.inner.forwarder.session().borrow());
         for effect in effects {
             match effect {
                 Effect::Deliver(deliver) if deliver.node == me => {
-                    missed |= registry.deliver(deliver.consumer, &deliver.runs);
+                    needs_reconcile |= registry.deliver(deliver.consumer, &deliver.runs);
                 }
                 Effect::CloseConsumer { node, consumer, refusal } if node == me => {
                     registry.close(consumer, &refusal.into())
@@ -135,7 +138,7 @@ impl Delivery {
             }
         }
         drop(registry);
-        if missed {
+        if needs_reconcile {
             self.inner.reconcile_needed.notify_one();
         }
     }
@@ -166,8 +169,8 @@ impl Task {
         loop {
             self.check_liveness();
             // Without consumers, liveness needs no frequent checks.
-            let idle = inner.lock().connected() == 0;
-            let pause = if idle { RECONCILE_PERIOD } else { LIVENESS_PERIOD };
+            let is_idle = inner.lock().connected_count() == 0;
+            let pause = if is_idle { RECONCILE_PERIOD } else { LIVENESS_PERIOD };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -199,7 +202,7 @@ impl Task {
 
     fn check_liveness(&self) {
         let mut registry = self.inner.lock();
-        if registry.connected() > 0 && !self.inner.replica.may_deliver() {
+        if registry.connected_count() > 0 && !self.inner.replica.may_deliver() {
             simulation::reached("cut-off node closed its consumers");
             let text = "this node cannot reach the shard's leader: attach to another node";
             registry.close_all(&Refusal::new(Reason::Unavailable, text));
@@ -215,8 +218,8 @@ impl Task {
             // Read this before the consumers, so that the state they come from is at least as new.
             let current_as_of = inner.replica.current_as_of();
             // The lock keeps effects out, so the state is at least as new as every effect that the registry has seen.
-            let attached = inner.replica.consumers();
-            registry.reconcile(&attached, current_as_of, |consumer| inner.replica.leases(consumer))
+            let listed_consumers = inner.replica.consumers();
+            registry.reconcile(&listed_consumers, current_as_of, |consumer| inner.replica.leases(consumer))
         };
         for (consumer, written) in differences.detach {
             if !self.detaching.contains_key(&consumer)

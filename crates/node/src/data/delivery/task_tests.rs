@@ -85,7 +85,7 @@ impl Fixture {
 
     fn attach(&self, number: u64) -> ConsumerChannel {
         let channel = self.delivery.register(number);
-        self.delivery.attached(consumer(number));
+        self.delivery.record_attach(consumer(number));
         channel
     }
 }
@@ -149,10 +149,10 @@ async fn a_consumer_without_a_connection_is_detached() {
 async fn ended_connection_is_detached_with_written_count() {
     let mut fixture = Fixture::new().await;
     let _channel = fixture.attach(1);
-    fixture.delivery.ended(consumer(1), 17);
+    fixture.delivery.record_disconnect(consumer(1), 17);
     let request = fixture.link.request().await;
     assert_eq!(request.envelope.op, Op::Detach { consumer: consumer(1), written: 17 });
-    assert_eq!(fixture.delivery.connected(), 0);
+    assert_eq!(fixture.delivery.connected_count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -167,7 +167,7 @@ async fn a_cut_off_node_closes_its_consumers() {
 async fn the_end_of_the_nodes_session_closes_its_consumers() {
     let mut fixture = Fixture::new().await;
     let channel = fixture.attach(1);
-    fixture.delivery.ended(consumer(5), 0);
+    fixture.delivery.record_disconnect(consumer(5), 0);
     let request = fixture.link.request().await;
     let gone = Refusal::new(Reason::SessionNotFound, "test");
     let outcome = crate::data::batcher::Outcome::Replied(Err(gone));

@@ -1,4 +1,8 @@
 //! The handle through which services submit operations to a group's forwarder, and the types of those operations.
+//!
+//! The forwarder sends operations to the group's leader, and resends them until they are answered. Operations that no
+//! client has numbered get their sequence numbers from the *gateway's session*, which is this node's own session with
+//! the group.
 
 use super::link::Routes;
 use super::task::Task;
@@ -13,8 +17,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The fixed memory overhead in bytes that is counted for each operation, in addition to its fragment.
-const OP_BYTES: usize = 256;
+/// The fixed memory overhead in bytes that is counted for each operation, in addition to its contents and payloads.
+const OP_OVERHEAD_BYTES: usize = 256;
 
 /// The limits and timeouts of a forwarder.
 #[derive(Clone, Copy, Debug)]
@@ -67,8 +71,8 @@ pub(crate) enum Numbering {
 pub(crate) struct Operation {
     /// How the operation gets its session and sequence number.
     pub(crate) numbering: Numbering,
-    /// The operation. In an `Attach`, the consumer has session 0: the forwarder fills in the session in which it sends
-    /// it.
+    /// The operation. In an `Attach`, the consumer has session 0: the forwarder fills in the session that is current
+    /// when the operation is sent.
     pub(crate) op: Op,
     /// The operation's payloads, which become part of the entry's block. Empty unless the operation publishes.
     pub(crate) fragment: Rope,
@@ -184,12 +188,12 @@ impl Forwarder {
         operation: Operation,
         on_caller_gone: OnCallerGone,
     ) -> Result<oneshot::Receiver<Answer>, Refusal> {
-        let bytes = operation.fragment.len() + operation.op.heap_bytes() + OP_BYTES;
+        let bytes = operation.fragment.len() + operation.op.heap_bytes() + OP_OVERHEAD_BYTES;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let take = |budget: &Arc<Semaphore>| {
+        let acquire = |budget: &Arc<Semaphore>| {
             Arc::clone(budget).try_acquire_many_owned(bytes).map_err(|_| overloaded(self.group))
         };
-        let permits = [take(&self.budget)?, take(&self.node_budget)?];
+        let permits = [acquire(&self.budget)?, acquire(&self.node_budget)?];
         let (caller, answer) = oneshot::channel();
         self.tx.try_send(Command { operation, on_caller_gone, caller, permits }).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => overloaded(self.group),
@@ -213,10 +217,9 @@ impl Forwarder {
         self.session.clone()
     }
 
-    /// Reports that the leader does not know the session `unknown`. If that is still the current session, a new one is
-    /// opened.
-    pub(crate) fn renew(&self, unknown: SessionId) {
-        self.renew.send_replace(Some(unknown));
+    /// Reports that the leader does not know `lost_session`. If that is still the current session, a new one is opened.
+    pub(crate) fn renew(&self, lost_session: SessionId) {
+        self.renew.send_replace(Some(lost_session));
     }
 
     /// Returns the number of queued and in-flight operations.

@@ -71,9 +71,9 @@ pub(crate) struct Link {
 impl Link {
     /// Opens a link to this node's batcher. While the batcher is full, operations wait in the link.
     pub(super) fn local(batcher: Batcher, link: u64, events: LinkEvents, in_flight_ops_max: usize) -> Self {
-        let (requests, mut waiting) = mpsc::channel(in_flight_ops_max + 1);
+        let (requests, mut receiver) = mpsc::channel(in_flight_ops_max + 1);
         let task = async move {
-            while let Some(Request { id, envelope, fragment }) = waiting.recv().await {
+            while let Some(Request { id, envelope, fragment }) = receiver.recv().await {
                 let reply = ReplyTo::Link { link, id, answers: events.answers.clone(), window_permit: None };
                 batcher.submit(Submission { envelope, fragment, reply }).await;
             }

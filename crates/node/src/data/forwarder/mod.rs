@@ -4,8 +4,8 @@
 //! lost, all unanswered operations are resent in their original order and with the same sequence numbers. The state
 //! machine answers a retry with the original result, so no operation is applied twice.
 //!
-//! The forwarder also maintains the gateway's own session with the group, which numbers all operations that have no
-//! client session.
+//! The forwarder also maintains this node's own session with the group, the *gateway's session*, which numbers all
+//! operations that have no client session.
 
 mod handle;
 mod link;

@@ -1,5 +1,8 @@
 //! The forwarder's queue of unanswered operations. It keeps their order, assigns sequence numbers, and decides after
 //! each answer whether to continue, resend or open a new session. Does no I/O.
+//!
+//! A *link* is the current connection to the group's leader. The *gateway's session* is this node's own session with
+//! the group. A *fragment* is the message payloads of one operation.
 
 use super::handle::{Answer, Command, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
@@ -11,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// An operation in the queue.
 struct QueuedOp {
-    origin: Sequence,
+    sequence: Sequence,
     op: Op,
     fragment: Rope,
     caller: Option<oneshot::Sender<Answer>>,
@@ -19,7 +22,7 @@ struct QueuedOp {
     /// The operation was sent on a link that was lost, so it may or may not have been applied.
     outcome_unknown: bool,
     /// The operation has been answered. It stays in the queue until all earlier operations are answered too.
-    answered: bool,
+    is_answered: bool,
     /// The operation's shares of the forwarder's and the node's byte budgets. `None` once it is answered.
     permits: Option<[OwnedSemaphorePermit; 2]>,
 }
@@ -51,9 +54,9 @@ pub(super) enum NextStep {
 pub(super) struct Queue {
     ops: VecDeque<QueuedOp>,
     /// The ID of the oldest operation. IDs are consecutive.
-    first: u64,
+    first_id: u64,
     /// Number of operations, from the front, that have been sent on the current link.
-    sent: usize,
+    sent_count: usize,
     /// The gateway's session and its next sequence number.
     session: Option<(SessionId, u64)>,
 }
@@ -68,13 +71,13 @@ impl Queue {
             Numbering::None => Sequence::Unnumbered,
         };
         self.ops.push_back(QueuedOp {
-            origin,
+            sequence: origin,
             op: operation.op,
             fragment: operation.fragment,
             caller: Some(caller),
             on_caller_gone,
             outcome_unknown: false,
-            answered: false,
+            is_answered: false,
             permits: Some(permits),
         });
     }
@@ -85,7 +88,7 @@ impl Queue {
 
     /// Returns the number of operations that were sent on the current link and are still in the queue.
     pub(super) fn in_flight(&self) -> usize {
-        self.sent
+        self.sent_count
     }
 
     /// Sets the gateway's new session. No operation is sent before this is called.
@@ -97,25 +100,25 @@ impl Queue {
     pub(super) fn send_next(&mut self) -> Option<(u64, Envelope, Rope)> {
         let (session, _) = self.session?;
         loop {
-            let index = self.sent;
-            let id = self.first + index as u64;
-            let next = self.ops.get_mut(index)?;
-            self.sent += 1;
-            if next.answered {
+            let index = self.sent_count;
+            let id = self.first_id + index as u64;
+            let queued_op = self.ops.get_mut(index)?;
+            self.sent_count += 1;
+            if queued_op.is_answered {
                 continue;
             }
-            if next.is_discardable() {
+            if queued_op.is_discardable() {
                 simulation::reached("operation dropped because its caller left");
-                next.complete(session, Err(discarded()));
+                queued_op.complete(session, Err(discarded()));
                 self.trim();
                 continue;
             }
-            if let Some(reply) = reply_for_stale_consumer(&next.op, session) {
-                next.complete(session, reply);
+            if let Some(reply) = reply_for_stale_consumer(&queued_op.op, session) {
+                queued_op.complete(session, reply);
                 self.trim();
                 continue;
             }
-            let origin = match &mut next.origin {
+            let origin = match &mut queued_op.sequence {
                 Sequence::Gateway(number) => {
                     let sequence = *number.get_or_insert_with(|| next_sequence(&mut self.session));
                     Origin::Session { session, sequence }
@@ -125,17 +128,17 @@ impl Queue {
                 }
                 Sequence::Unnumbered => Origin::Leader,
             };
-            let op = with_session(&next.op, session);
-            return Some((id, Envelope { origin, op }, next.fragment.clone()));
+            let op = with_session(&queued_op.op, session);
+            return Some((id, Envelope { origin, op }, queued_op.fragment.clone()));
         }
     }
 
     /// Handles a response from the current link.
     pub(super) fn answer(&mut self, id: u64, outcome: Outcome) -> NextStep {
-        let Some(index) = id.checked_sub(self.first).and_then(|i| usize::try_from(i).ok()) else {
+        let Some(index) = id.checked_sub(self.first_id).and_then(|i| usize::try_from(i).ok()) else {
             return NextStep::Continue;
         };
-        if self.ops.get(index).is_none_or(|op| op.answered) {
+        if self.ops.get(index).is_none_or(|op| op.is_answered) {
             return NextStep::Continue;
         }
         match outcome {
@@ -145,7 +148,7 @@ impl Queue {
     }
 
     fn handle_reply(&mut self, index: usize, reply: RenderedReply) -> NextStep {
-        let own = matches!(self.ops[index].origin, Sequence::Gateway(_));
+        let is_gateway_op = matches!(self.ops[index].sequence, Sequence::Gateway(_));
         match reply.as_ref().map_err(|r| r.reason) {
             Err(Reason::SequenceGap) if self.has_predecessor(index) => {
                 let text = "an earlier operation of the session was lost in transit";
@@ -159,13 +162,15 @@ impl Queue {
                 ));
             }
             // No earlier operation can fill this gap in the gateway's own sequence, so start a new session.
-            Err(Reason::SequenceGap | Reason::SessionNotFound) if own => return NextStep::OpenSession,
-            // The operation may have been applied before its session ended. The client must not conclude that it was
-            // not.
+            Err(Reason::SequenceGap | Reason::SessionNotFound) if is_gateway_op => {
+                return NextStep::OpenSession;
+            }
+            // The operation may have been applied before its session ended, so the client must be told that the
+            // outcome is unknown.
             Err(reason)
                 if reason.ends_session()
                     && self.ops[index].outcome_unknown
-                    && matches!(self.ops[index].origin, Sequence::Client { .. }) =>
+                    && matches!(self.ops[index].sequence, Sequence::Client { .. }) =>
             {
                 let text = "the session ended before the operation was answered; its outcome is unknown";
                 let unknown = Err(Refusal::new(Reason::NoQuorum, text));
@@ -187,10 +192,10 @@ impl Queue {
     /// Returns whether an earlier operation of the same session is unanswered. If so, resending it can fill a sequence
     /// gap.
     fn has_predecessor(&self, index: usize) -> bool {
-        let origin = self.ops[index].origin;
+        let origin = self.ops[index].sequence;
         self.ops.iter().take(index).any(|earlier| {
-            !earlier.answered
-                && match (earlier.origin, origin) {
+            !earlier.is_answered
+                && match (earlier.sequence, origin) {
                     (Sequence::Gateway(_), Sequence::Gateway(_)) => true,
                     (
                         Sequence::Client { session: a, sequence: n },
@@ -203,30 +208,30 @@ impl Queue {
 
     /// Records that the link was dropped. All unanswered operations will be sent again.
     pub(super) fn link_lost(&mut self) {
-        if self.sent > 0 {
+        if self.sent_count > 0 {
             simulation::reached("operations resent by a gateway");
         }
-        for op in self.ops.iter_mut().take(self.sent) {
+        for op in self.ops.iter_mut().take(self.sent_count) {
             op.outcome_unknown = true;
         }
-        self.sent = 0;
+        self.sent_count = 0;
     }
 
     /// Records that the gateway's session, and with it the link, is lost. Operations that may have been applied in that
     /// session fail with `NO_QUORUM`. Its other operations get new sequence numbers in the next session.
     pub(super) fn session_lost(&mut self) {
-        let old = self.session.take().map_or(SessionId::NONE, |(session, _)| session);
-        let sent = std::mem::take(&mut self.sent);
-        for (at, op) in self.ops.iter_mut().enumerate().filter(|(_, op)| !op.answered) {
-            if !matches!(op.origin, Sequence::Gateway(_)) {
+        let old_session = self.session.take().map_or(SessionId::NONE, |(session, _)| session);
+        let sent_count = std::mem::take(&mut self.sent_count);
+        for (index, op) in self.ops.iter_mut().enumerate().filter(|(_, op)| !op.is_answered) {
+            if !matches!(op.sequence, Sequence::Gateway(_)) {
                 // Not in the gateway's session. If it was sent, its answer may have been in transit.
-                op.outcome_unknown |= at < sent;
+                op.outcome_unknown |= index < sent_count;
             } else if op.outcome_unknown {
                 simulation::reached("operation outcome lost with its session");
                 let text = "the node's session with the group ended; the outcome of the operation is unknown";
-                op.complete(old, Err(Refusal::new(Reason::NoQuorum, text)));
+                op.complete(old_session, Err(Refusal::new(Reason::NoQuorum, text)));
             } else {
-                op.origin = Sequence::Gateway(None);
+                op.sequence = Sequence::Gateway(None);
             }
         }
         self.trim();
@@ -239,16 +244,16 @@ impl Queue {
     pub(super) fn discard_abandoned(&mut self) {
         let session = self.session.map_or(SessionId::NONE, |(session, _)| session);
         let is_abandoned = |op: &&mut QueuedOp| {
-            op.is_discardable() || (matches!(op.origin, Sequence::Client { .. }) && !op.is_awaited())
+            op.is_discardable() || (matches!(op.sequence, Sequence::Client { .. }) && !op.is_awaited())
         };
-        let waiting = self.ops.iter_mut().skip(self.sent);
-        waiting.filter(is_abandoned).for_each(|op| op.complete(session, Err(discarded())));
-        // Remove them from the middle of the queue, because earlier operations may stay for a long time. This is safe
-        // because unsent operations have no ID on the link yet.
-        let (mut at, sent) = (0, self.sent);
+        let unsent_ops = self.ops.iter_mut().skip(self.sent_count);
+        unsent_ops.filter(is_abandoned).for_each(|op| op.complete(session, Err(discarded())));
+        // Remove the discarded operations even from the middle of the queue, because earlier operations may stay for a
+        // long time. This is safe because unsent operations have no ID on the link yet.
+        let (mut visited, sent_count) = (0, self.sent_count);
         self.ops.retain(|op| {
-            at += 1;
-            at <= sent || !op.answered
+            visited += 1;
+            visited <= sent_count || !op.is_answered
         });
         self.trim();
     }
@@ -263,10 +268,10 @@ impl Queue {
 
     /// Removes answered operations from the front.
     fn trim(&mut self) {
-        while self.ops.front().is_some_and(|op| op.answered) {
+        while self.ops.front().is_some_and(|op| op.is_answered) {
             self.ops.pop_front();
-            self.first += 1;
-            self.sent = self.sent.saturating_sub(1);
+            self.first_id += 1;
+            self.sent_count = self.sent_count.saturating_sub(1);
         }
     }
 }
@@ -278,15 +283,15 @@ impl QueuedOp {
 
     /// Returns whether the operation can be discarded: it was never sent, and its caller has stopped waiting.
     fn is_discardable(&self) -> bool {
-        let numbered = matches!(self.origin, Sequence::Gateway(Some(_)));
+        let is_numbered = matches!(self.sequence, Sequence::Gateway(Some(_)));
         self.on_caller_gone == OnCallerGone::Discard
             && !self.is_awaited()
             && !self.outcome_unknown
-            && !numbered
+            && !is_numbered
     }
 
     fn complete(&mut self, session: SessionId, reply: RenderedReply) {
-        self.answered = true;
+        self.is_answered = true;
         // Free the operation's memory together with its share of the budgets.
         (self.op, self.fragment, self.permits) = (Op::Tick, Rope::new(), None);
         if let Some(caller) = self.caller.take() {
@@ -302,9 +307,9 @@ fn discarded() -> Refusal {
 fn next_sequence(session: &mut Option<(SessionId, u64)>) -> u64 {
     match session {
         Some((_, next)) => {
-            let taken = *next;
+            let sequence = *next;
             *next += 1;
-            taken
+            sequence
         }
         // Unreachable, because nothing is sent without a session. The state machine would refuse the invalid number 0.
         None => 0,

@@ -1,4 +1,5 @@
-//! The production implementation of `Routes`: links to the local batcher, or over a `Peers.Forward` stream.
+//! The production implementation of [`Routes`]. It opens *links*, which carry operations to a group's leader in order:
+//! to the local batcher if this node leads, otherwise over a `Peers.Forward` stream.
 
 use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, link_response};
 use crate::cluster::peer_pool::PeerPool;
@@ -34,7 +35,7 @@ impl Routes for GroupRoutes {
     fn route(&self) -> Option<Route> {
         let leadership = self.group.leadership().borrow().clone();
         match leadership {
-            Leadership { me: true, .. } => Some(Route::Local),
+            Leadership { is_leader: true, .. } => Some(Route::Local),
             Leadership { leader: Some(leader), leader_address: Some(address), .. } if leader != self.me => {
                 Some(Route::Remote { leader, address })
             }
@@ -43,9 +44,9 @@ impl Routes for GroupRoutes {
     }
 
     fn newest_boot(&self) -> Option<BootId> {
-        let ours =
+        let newest_own_boot =
             |m: &Machine| m.node_sessions().iter().filter(|s| s.node == self.me.node).map(|s| s.boot).max();
-        self.group.read(ours)
+        self.group.read(newest_own_boot)
     }
 
     fn changed(&self) -> watch::Receiver<Leadership> {
@@ -58,12 +59,12 @@ impl Routes for GroupRoutes {
             Route::Remote { leader, address } => {
                 let channel = self.peers.channel(address)?;
                 let (requests, rx) = mpsc::channel(self.in_flight_ops_max + 1);
-                let intro = peer::Link {
+                let link_header = peer::Link {
                     cluster_id: self.cluster.to_string(),
                     source: Some(member(self.me)),
                     target: Some(member(*leader)),
                 };
-                let stream = Stream { group: self.group.id(), link, events, intro: Some(intro) };
+                let stream = Stream { group: self.group.id(), link, events, link_header: Some(link_header) };
                 Ok(Link { requests, _task: TaskGuard(tokio::spawn(stream.run(channel, rx))) })
             }
         }
@@ -71,22 +72,22 @@ impl Routes for GroupRoutes {
 }
 
 /// The gRPC path of the `Forward` method.
-const FORWARD: &str = "/quorate.peer.v1.Peers/Forward";
+const FORWARD_PATH: &str = "/quorate.peer.v1.Peers/Forward";
 
 /// One `Peers.Forward` stream.
 struct Stream {
     group: GroupId,
     link: u64,
     events: LinkEvents,
-    intro: Option<peer::Link>,
+    link_header: Option<peer::Link>,
 }
 
 impl Stream {
     async fn run(mut self, mut channel: Channel, requests: mpsc::Receiver<Request>) {
-        let (group, mut intro) = (self.group, self.intro.take());
+        let (group, mut link_header) = (self.group, self.link_header.take());
         let requests = ReceiverStream::new(requests).map(move |Request { id, envelope, fragment }| {
             let request = ForwardRequest {
-                link: intro.take(),
+                link: link_header.take(),
                 id,
                 group: group.get(),
                 envelope: entry::encode_envelope(&envelope),
@@ -94,7 +95,8 @@ impl Stream {
             };
             request.with_fragment(fragment)
         });
-        let refusal = match vectored_body::stream(&mut channel, FORWARD, requests, PEER_BYTES_MAX).await {
+        let refusal = match vectored_body::stream(&mut channel, FORWARD_PATH, requests, PEER_BYTES_MAX).await
+        {
             Ok(responses) => self.relay_responses(responses).await,
             Err(status) => refusal_of(&status),
         };

@@ -1,5 +1,7 @@
-//! The forwarder's task: opens links to the leader, opens the gateway's session with `OpenNodeSession`, sends queued operations,
-//! and retries with backoff.
+//! The forwarder's task: sends queued operations to the group's leader, and retries with backoff.
+//!
+//! Before it can send, the task opens a [`Link`] to the leader, and the *gateway's session*: this node's own session
+//! with the group, which makes resending safe.
 
 use super::handle::{Command, ForwarderOptions, ForwarderParts, stopped};
 use super::link::{Link, LinkEvents, Request, Route, Routes, link_lost};
@@ -17,13 +19,13 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// The request ID of the `OpenNodeSession` that opens the gateway's session. No queued operation ever has this ID.
-const HELLO: u64 = u64::MAX;
+const OPEN_SESSION_ID: u64 = u64::MAX;
 /// How often the backoff doubles. From 20 ms that gives up to 320 ms between attempts, well within an election.
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
 /// While no answers arrive, operations whose callers are gone are discarded at this interval.
 const DISCARD_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of commands or responses handled per wake-up, so that other events are not starved.
-const BURST: usize = 1_024;
+const EVENTS_PER_WAKE_MAX: usize = 1_024;
 
 pub(super) struct Task {
     group: GroupId,
@@ -40,7 +42,7 @@ pub(super) struct Task {
     link: Option<(Route, Link)>,
     /// The ID of the current link. Events from earlier links are ignored.
     link_number: u64,
-    hello_sent: bool,
+    is_session_requested: bool,
     /// Number of consecutive failures, which determines the backoff in `wait_until`.
     failures: u32,
     wait_until: Option<Instant>,
@@ -77,7 +79,7 @@ impl Task {
             queue: Queue::default(),
             link: None,
             link_number: 0,
-            hello_sent: false,
+            is_session_requested: false,
             failures: 0,
             wait_until: None,
             last_progress: Instant::now(),
@@ -139,7 +141,7 @@ impl Task {
             self.quiet_since = Instant::now();
         }
         self.queue.push(command);
-        for _ in 0..BURST {
+        for _ in 0..EVENTS_PER_WAKE_MAX {
             if self.queue.len() >= self.options.ops_max {
                 break;
             }
@@ -152,8 +154,9 @@ impl Task {
 
     fn on_leadership(&mut self) {
         let route = self.routes.route();
-        let same = matches!((&self.link, &route), (Some((present, _)), Some(route)) if present == route);
-        if !same {
+        let is_same_route =
+            matches!((&self.link, &route), (Some((current, _)), Some(route)) if current == route);
+        if !is_same_route {
             self.drop_link();
         }
         // Skip the backoff: a leadership change is the likeliest moment for a retry to succeed.
@@ -161,9 +164,10 @@ impl Task {
     }
 
     fn on_renew(&mut self) {
-        let unknown = *self.renew.borrow_and_update();
-        if unknown.is_some() && unknown == *self.session.borrow() {
-            // Unlike a refusal on the link, this leaves the outcome of the operations in flight unknown.
+        let lost_session = *self.renew.borrow_and_update();
+        if lost_session.is_some() && lost_session == *self.session.borrow() {
+            // Drop the link first, which marks the outcome of the operations in flight as unknown. A refusal on the
+            // link would prove that they were not applied, but this report does not.
             self.drop_link();
             self.lose_session();
         }
@@ -173,7 +177,7 @@ impl Task {
     /// resending would only pile up duplicates.
     fn awaits_answer(&self) -> bool {
         matches!(self.link, Some((Route::Remote { .. }, _)))
-            && (self.queue.in_flight() > 0 || (self.hello_sent && self.session.borrow().is_none()))
+            && (self.queue.in_flight() > 0 || (self.is_session_requested && self.session.borrow().is_none()))
     }
 
     /// Opens a link and a session if needed, then sends queued operations up to the in-flight limit.
@@ -185,23 +189,23 @@ impl Task {
             return;
         }
         if self.session.borrow().is_none() {
-            if !self.hello_sent {
-                self.hello_sent = true;
+            if !self.is_session_requested {
+                self.is_session_requested = true;
                 if let Some(newest) = self.routes.newest_boot() {
                     // The group may know a higher boot ID than this disk, if the disk was lost and the wall clock went
                     // back.
                     self.boots.raise_above(newest);
                 }
                 let op = Op::OpenNodeSession { node: self.me, boot: self.boots.next() };
-                self.send(HELLO, Envelope { origin: Origin::Leader, op }, Rope::new());
+                self.send(OPEN_SESSION_ID, Envelope { origin: Origin::Leader, op }, Rope::new());
             }
             return;
         }
         while self.link.is_some() && self.queue.in_flight() < self.options.in_flight_ops_max {
-            let idle = self.queue.in_flight() == 0;
+            let was_idle = self.queue.in_flight() == 0;
             match self.queue.send_next() {
                 Some((id, envelope, fragment)) => {
-                    if idle {
+                    if was_idle {
                         self.last_progress = Instant::now();
                     }
                     self.send(id, envelope, fragment);
@@ -229,35 +233,35 @@ impl Task {
     }
 
     fn send(&mut self, id: u64, envelope: Envelope, fragment: Rope) {
-        let sent = match &self.link {
+        let result = match &self.link {
             Some((_, link)) => link.send(Request { id, envelope, fragment }),
             None => Ok(()),
         };
-        if let Err(refusal) = sent {
+        if let Err(refusal) = result {
             self.lose_link(&refusal);
         }
     }
 
     fn on_answers(&mut self, first: LinkResponse) {
-        let mut taken = 1;
+        let mut handled = 1;
         let mut next = Some(first);
-        while let Some(answered) = next {
-            if answered.link == self.link_number && self.link.is_some() {
+        while let Some(response) = next {
+            if response.link == self.link_number && self.link.is_some() {
                 self.last_progress = Instant::now();
-                if matches!(answered.outcome, Outcome::Replied(_)) {
+                if matches!(response.outcome, Outcome::Replied(_)) {
                     self.quiet_since = self.last_progress;
                 }
-                self.on_answer(answered.id, answered.outcome);
+                self.on_answer(response.id, response.outcome);
             }
-            taken += 1;
-            next = if taken > BURST { None } else { self.answers.try_recv().ok() };
+            handled += 1;
+            next = if handled > EVENTS_PER_WAKE_MAX { None } else { self.answers.try_recv().ok() };
         }
         self.update_pending_operations();
     }
 
     fn on_answer(&mut self, id: u64, outcome: Outcome) {
-        if id == HELLO {
-            return self.on_hello(outcome);
+        if id == OPEN_SESSION_ID {
+            return self.on_session_answer(outcome);
         }
         match self.queue.answer(id, outcome) {
             NextStep::Continue => self.failures = 0,
@@ -266,7 +270,7 @@ impl Task {
         }
     }
 
-    fn on_hello(&mut self, outcome: Outcome) {
+    fn on_session_answer(&mut self, outcome: Outcome) {
         let reply: RenderedReply = match outcome {
             Outcome::Replied(reply) => reply,
             Outcome::Retry(refusal) => Err(refusal),
@@ -303,7 +307,7 @@ impl Task {
             // Change the ID so that late responses from the old link are ignored.
             self.link_number += 1;
         }
-        self.hello_sent = false;
+        self.is_session_requested = false;
         self.queue.link_lost();
     }
 
@@ -314,13 +318,13 @@ impl Task {
         if self.link.take().is_some() {
             self.link_number += 1;
         }
-        self.hello_sent = false;
+        self.is_session_requested = false;
         self.update_pending_operations();
     }
 
     fn update_pending_operations(&self) {
-        let waiting = self.queue.len() + self.commands.len();
-        self.pending_operations.store(waiting, Ordering::Relaxed);
+        let pending_count = self.queue.len() + self.commands.len();
+        self.pending_operations.store(pending_count, Ordering::Relaxed);
     }
 }
 

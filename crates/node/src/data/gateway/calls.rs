@@ -61,11 +61,11 @@ impl Gateway {
         Envelope { origin, op }: Envelope,
         deadline: Instant,
     ) -> Result<Answer, Refusal> {
-        let running = self.local_group(group)?;
+        let local_group = self.local_group(group)?;
         let numbering = match origin {
             Origin::Session { session, sequence } => {
                 // Boxed, because this future is large and most calls do not need it.
-                Box::pin(self.check_client_session(&running, session, deadline)).await?;
+                Box::pin(self.check_client_session(&local_group, session, deadline)).await?;
                 Numbering::Client { session, sequence }
             }
             // Operations that open or close sessions are not numbered. Otherwise their refusal could be mistaken for
@@ -73,7 +73,7 @@ impl Gateway {
             Origin::Leader if op.opens_or_closes_session() => Numbering::None,
             Origin::Leader => Numbering::Gateway,
         };
-        running.forwarder.call(Operation { numbering, op, fragment: Rope::new() }, deadline).await?.reply
+        local_group.forwarder.call(Operation { numbering, op, fragment: Rope::new() }, deadline).await?.reply
     }
 
     /// Proposes one operation as the group's leader, without a session. Used for ticks, expiry and cluster formation.
@@ -92,10 +92,10 @@ impl Gateway {
         op: Op,
         fragment: Rope,
     ) -> Result<Answer, Refusal> {
-        let running = self.local_group(group)?;
+        let local_group = self.local_group(group)?;
         let (reply, outcome) = oneshot::channel();
         let envelope = Envelope { origin: Origin::Leader, op };
-        running.batcher.submit(Submission { envelope, fragment, reply: ReplyTo::Caller(reply) }).await;
+        local_group.batcher.submit(Submission { envelope, fragment, reply: ReplyTo::Caller(reply) }).await;
         match outcome.await {
             Ok(Outcome::Replied(reply)) => reply,
             Ok(Outcome::Retry(refusal)) => Err(refusal),

@@ -1,5 +1,7 @@
-//! `Gateway`, the handle through which services and background tasks submit operations to groups. It also manages the
-//! data plane of each local group, and draining.
+//! `Gateway`, the handle through which services and background tasks submit operations to groups.
+//!
+//! It also manages the *data plane* of each local group (its batcher, forwarder and delivery, see [`LocalGroup`]), and
+//! *draining*, during which the node serves no clients.
 
 use super::{GatewayLimits, LocalGroup};
 use crate::cluster::identity::BootCounter;
@@ -102,9 +104,9 @@ impl Gateway {
         if groups.contains_key(&id) {
             return;
         }
-        let running = LocalGroup::start(&self.inner.parts, &self.inner.node_budget, group);
-        self.inner.parts.effects.add(id, running.delivery.clone());
-        groups.insert(id, running);
+        let local_group = LocalGroup::start(&self.inner.parts, &self.inner.node_budget, group);
+        self.inner.parts.effects.add(id, local_group.delivery.clone());
+        groups.insert(id, local_group);
         drop(groups);
         self.inner.changed.send_modify(|n| *n += 1);
     }
@@ -113,8 +115,8 @@ impl Gateway {
     pub(crate) fn remove_group(&self, group: GroupId) {
         let removed = self.lock().remove(&group);
         self.inner.parts.effects.remove(group);
-        if let Some(running) = removed {
-            running.stop();
+        if let Some(local_group) = removed {
+            local_group.stop();
         }
         self.inner.changed.send_modify(|n| *n += 1);
     }
@@ -199,10 +201,10 @@ impl Gateway {
     pub(crate) async fn wait_serving(&self, group: GroupId, deadline: Instant) -> Result<(), Refusal> {
         let mut changed = self.inner.changed.subscribe();
         let serving = async {
-            let running = loop {
+            let local_group = loop {
                 changed.mark_unchanged();
-                if let Ok(running) = self.local_group(group) {
-                    break running;
+                if let Ok(local_group) = self.local_group(group) {
+                    break local_group;
                 }
                 if self.remote_node(group).is_some() {
                     return;
@@ -210,7 +212,7 @@ impl Gateway {
                 // `changed` is not notified when the group is placed on other nodes, so poll as well.
                 drop(tokio::time::timeout(PLACEMENT_POLL_INTERVAL, changed.changed()).await);
             };
-            let mut session = running.forwarder.session();
+            let mut session = local_group.forwarder.session();
             drop(session.wait_for(Option::is_some).await);
         };
         timeout_at(deadline, serving)
@@ -239,10 +241,10 @@ impl Gateway {
     /// the deadline for accepted operations to finish.
     pub(crate) async fn pause(&self, deadline: Instant) {
         self.draining().cancel();
-        let running: Vec<LocalGroup> = self.lock().values().cloned().collect();
+        let local_groups: Vec<LocalGroup> = self.lock().values().cloned().collect();
         let refusal = self.unavailable("attach to another node");
-        running.iter().for_each(|r| r.delivery.close_all(&refusal));
-        wait_idle(&running, deadline).await;
+        local_groups.iter().for_each(|r| r.delivery.close_all(&refusal));
+        wait_idle(&local_groups, deadline).await;
     }
 
     /// Serves clients again, unless the node is shutting down.
@@ -255,11 +257,11 @@ impl Gateway {
 
     /// Removes a group that has moved to other nodes. Its consumers are closed with a retryable status, and their
     /// pending operations are forwarded until the deadline.
-    pub(crate) async fn retire_group(&self, group: GroupId, deadline: Instant) {
-        let Ok(running) = self.local_group(group) else { return };
+    pub(crate) async fn remove_moved_group(&self, group: GroupId, deadline: Instant) {
+        let Ok(local_group) = self.local_group(group) else { return };
         let text = format!("group {group} has moved to other nodes: attach again");
-        running.delivery.close_all(&Refusal::new(Reason::Unavailable, text));
-        wait_idle(&[running], deadline).await;
+        local_group.delivery.close_all(&Refusal::new(Reason::Unavailable, text));
+        wait_idle(&[local_group], deadline).await;
         self.remove_group(group);
     }
 
@@ -342,9 +344,10 @@ impl Gateway {
 }
 
 /// Waits until the groups have no unanswered operations and no connected consumers, or until the deadline.
-async fn wait_idle(running: &[LocalGroup], deadline: Instant) {
-    let busy = |r: &LocalGroup| r.forwarder.pending_operations() > 0 || r.delivery.connected() > 0;
-    while running.iter().any(busy) && Instant::now() < deadline {
+async fn wait_idle(local_groups: &[LocalGroup], deadline: Instant) {
+    let is_busy =
+        |group: &LocalGroup| group.forwarder.pending_operations() > 0 || group.delivery.connected_count() > 0;
+    while local_groups.iter().any(is_busy) && Instant::now() < deadline {
         sleep(DRAIN_PERIOD).await;
     }
 }

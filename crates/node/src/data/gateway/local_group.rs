@@ -31,10 +31,10 @@ pub(crate) struct LocalGroup {
 impl LocalGroup {
     /// Records that a client opened this session through this node. The local replica may apply the opening later.
     pub(super) fn record_client_session(&self, session: SessionId) {
-        let known = self.group.read(Machine::last_session);
-        let mut opened = self.client_sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        *opened = opened.split_off(&known);
-        opened.insert(session);
+        let last_applied = self.group.read(Machine::last_session);
+        let mut sessions = self.client_sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        *sessions = sessions.split_off(&last_applied);
+        sessions.insert(session);
     }
 
     /// Returns whether this node knows that the session was opened by a client.

@@ -47,19 +47,19 @@ impl NamespaceShards {
     /// Returns all shards, ordered by number.
     pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = ShardLocation> {
         let shards = self.shards;
-        let at = move |(shard, group): (u32, &GroupId)| ShardLocation {
+        let to_location = move |(shard, group): (u32, &GroupId)| ShardLocation {
             group: *group,
             place: ShardPlace { shard, shards },
         };
-        shards.numbers().zip(&self.groups).map(at)
+        shards.numbers().zip(&self.groups).map(to_location)
     }
 
     /// Returns all shards, with the topic's home shard first.
     pub(crate) fn home_first(&self, topic: &TopicName) -> Vec<ShardLocation> {
-        let mut all: Vec<ShardLocation> = self.all().collect();
+        let mut locations: Vec<ShardLocation> = self.all().collect();
         let home = self.shards.home_shard(topic.as_str());
-        all.sort_by_key(|at| at.place.shard != home);
-        all
+        locations.sort_by_key(|at| at.place.shard != home);
+        locations
     }
 
     /// Returns the shard with the given number.
@@ -109,7 +109,7 @@ impl Gateway {
     pub(crate) async fn shards(&self, namespace: &str) -> Result<NamespaceShards, Refusal> {
         let name = wire::namespace(namespace)?;
         match find_namespace(&self.local_group(GroupId::SYSTEM)?.group, &name) {
-            Some((known, false)) => NamespaceShards::from_view(known),
+            Some((view, false)) => NamespaceShards::from_view(view),
             // Boxed, here and below, because the compiler cannot compute the size of such deeply nested futures.
             _ => Box::pin(self.current_shards(namespace)).await,
         }
@@ -141,8 +141,8 @@ impl Gateway {
         shard: Option<u32>,
         topic: &TopicName,
     ) -> Result<ShardLocation, Refusal> {
-        let all = self.shards(namespace).await?;
-        self.shard_of_topic_in(&all, shard, topic).await
+        let shards = self.shards(namespace).await?;
+        self.shard_of_topic_in(&shards, shard, topic).await
     }
 
     /// Like [`Self::shard_of_topic`], for a namespace that is already resolved.
@@ -151,21 +151,21 @@ impl Gateway {
     /// As [`Self::shard_of_topic`].
     pub(crate) async fn shard_of_topic_in(
         &self,
-        all: &NamespaceShards,
+        shards: &NamespaceShards,
         shard: Option<u32>,
         topic: &TopicName,
     ) -> Result<ShardLocation, Refusal> {
-        if shard.is_some() || !all.shards().is_sharded() {
-            return all.given_or_only(shard);
+        if shard.is_some() || !shards.shards().is_sharded() {
+            return shards.given_or_only(shard);
         }
-        if Box::pin(self.is_spread(all, topic)).await? {
+        if Box::pin(self.is_spread(shards, topic)).await? {
             let text = format!(
                 "topic {topic} is spread over all shards, so a shard must be specified: {}",
-                all.describe()
+                shards.describe()
             );
             return Err(Refusal::new(Reason::WrongShard, text));
         }
-        all.by_number(all.shards().home_shard(topic.as_str()))
+        shards.by_number(shards.shards().home_shard(topic.as_str()))
     }
 
     /// Returns whether a topic is spread over all shards of its namespace. If the local replica does not know the
@@ -173,14 +173,18 @@ impl Gateway {
     ///
     /// # Errors
     /// A retryable refusal if the replica cannot be brought up to date.
-    pub(crate) async fn is_spread(&self, all: &NamespaceShards, topic: &TopicName) -> Result<bool, Refusal> {
-        let home = all.by_number(all.shards().home_shard(topic.as_str()))?.group;
+    pub(crate) async fn is_spread(
+        &self,
+        shards: &NamespaceShards,
+        topic: &TopicName,
+    ) -> Result<bool, Refusal> {
+        let home = shards.by_number(shards.shards().home_shard(topic.as_str()))?.group;
         let spread = |group: &Group| group.read(|m| m.shard().and_then(|shard| shard.is_spread(topic)));
         if let Some(spread) = spread(&self.local_group(home)?.group) {
             return Ok(spread);
         }
-        let current = Box::pin(self.current_replica(home, self.deadline())).await?;
-        Ok(spread(&current).unwrap_or(false))
+        let replica = Box::pin(self.current_replica(home, self.deadline())).await?;
+        Ok(spread(&replica).unwrap_or(false))
     }
 
     /// Reads a namespace from group 0. The result reflects every operation that was confirmed before the call.
@@ -203,15 +207,15 @@ impl Gateway {
         namespace: &str,
     ) -> Result<(NamespaceView, bool), Refusal> {
         let name = wire::namespace(namespace)?;
-        let current = self.current_replica(GroupId::SYSTEM, self.deadline()).await?;
-        find_namespace(&current, &name).ok_or_else(|| namespace_not_found(&current, &name))
+        let replica = self.current_replica(GroupId::SYSTEM, self.deadline()).await?;
+        find_namespace(&replica, &name).ok_or_else(|| namespace_not_found(&replica, &name))
     }
 }
 
 /// Returns the refusal for an unknown namespace. Even `default` does not exist until the cluster has formed.
 fn namespace_not_found(system: &Group, name: &NamespaceName) -> Refusal {
-    let formed = system.read(|machine| machine.system().is_some_and(|system| !system.nodes().is_empty()));
-    if !formed {
+    let is_formed = system.read(|machine| machine.system().is_some_and(|system| !system.nodes().is_empty()));
+    if !is_formed {
         return Refusal::new(Reason::NotReady, "the cluster is forming");
     }
     OpError::NamespaceNotFound(name.clone()).into()
@@ -222,8 +226,8 @@ fn find_namespace(system: &Group, name: &NamespaceName) -> Option<(NamespaceView
     system.read(|machine| {
         let system = machine.system()?;
         let view = system.namespace(name)?;
-        let restoring = system.is_restoring(view.id);
-        Some((view, restoring))
+        let is_restoring = system.is_restoring(view.id);
+        Some((view, is_restoring))
     })
 }
 

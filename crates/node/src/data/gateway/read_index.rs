@@ -39,13 +39,13 @@ impl Gateway {
     /// Requests a read index from the current leader, and retries until one answers.
     async fn read_index(&self, replica: &Group) -> u64 {
         let mut leadership = replica.leadership();
-        let (mut wait, longest) = RETRY_BACKOFF;
+        let (mut wait, wait_max) = RETRY_BACKOFF;
         loop {
-            let known = leadership.borrow_and_update().clone();
+            let current = leadership.borrow_and_update().clone();
             if simulation::bug_enabled("read without a quorum check") {
                 return 0;
             }
-            let index = match (known.me, known.leader, known.leader_address) {
+            let index = match (current.is_leader, current.leader, current.leader_address) {
                 (true, _, _) => replica.read_index().await.ok(),
                 (false, Some(leader), Some(address)) => {
                     self.remote_read_index(replica.id(), leader, &address).await
@@ -61,7 +61,7 @@ impl Gateway {
                 Ok(()) = leadership.changed() => {}
                 () = sleep(wait) => {}
             }
-            wait = (wait * 2).min(longest);
+            wait = (wait * 2).min(wait_max);
         }
     }
 

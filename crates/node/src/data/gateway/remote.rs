@@ -27,8 +27,8 @@ impl Gateway {
             candidates.min_by_key(|record| {
                 let silence =
                     self.liveness().last_heartbeat_at(record.node).map(|at| at.elapsed().as_secs() / 2);
-                let draining = system.drain().is_some_and(|drain| drain.node == record.node);
-                (silence.is_none(), silence, draining, record.node.get().wrapping_sub(me.get()))
+                let is_draining = system.drain().is_some_and(|drain| drain.node == record.node);
+                (silence.is_none(), silence, is_draining, record.node.get().wrapping_sub(me.get()))
             })
         })
     }
@@ -92,7 +92,7 @@ impl Gateway {
         self.serving_group(group)?;
         match self.call_local(group, envelope, deadline).await {
             Err(refusal) if refusal.is_retryable() => Err(refusal),
-            decided => Ok(decided),
+            reply => Ok(reply),
         }
     }
 
@@ -103,15 +103,15 @@ impl Gateway {
     pub(crate) fn query(
         &self,
         group: GroupId,
-        about: Target,
+        target: Target,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<peer::QueryResponse, Refusal>> {
         Box::pin(async move {
             let Some(remote) = self.remote_node(group) else {
-                return self.query_local(group, &about, deadline).await;
+                return self.query_local(group, &target, deadline).await;
             };
             let link = Some(self.link(remote.voter()));
-            let request = peer::QueryRequest { link, group: group.get(), target: Some(about) };
+            let request = peer::QueryRequest { link, group: group.get(), target: Some(target) };
             let mut client = self.peer(&remote.peer_address)?;
             let response = timeout_at(deadline, client.query(request)).await;
             let answer = response
@@ -128,28 +128,28 @@ impl Gateway {
     pub(crate) async fn query_local(
         &self,
         group: GroupId,
-        about: &Target,
+        target: &Target,
         deadline: Instant,
     ) -> Result<peer::QueryResponse, Refusal> {
         let replica = self.current_replica(group, deadline).await?;
         replica.read(|machine| match machine.shard() {
-            Some(shard) => answer_query(shard, about),
+            Some(shard) => answer_query(shard, target),
             None => Ok(peer::QueryResponse::default()),
         })
     }
 }
 
-fn answer_query(shard: &Shard, about: &Target) -> Result<peer::QueryResponse, Refusal> {
+fn answer_query(shard: &Shard, target: &Target) -> Result<peer::QueryResponse, Refusal> {
     let mut response = peer::QueryResponse::default();
-    match about {
+    match target {
         Target::Topic(name) => {
             let topic = wire::topic(name)?;
             response.spread = shard.is_spread(&topic);
             response.in_use_reason = shard.check_unused(&topic).err().map(|error| error.to_string());
         }
         Target::Message(StoredMessage { topic, offset }) => {
-            let passed = shard.check_backfills_passed(&wire::topic(topic)?, *offset);
-            response.not_ready_reason = passed.err().map(|error| error.to_string());
+            let check = shard.check_backfills_passed(&wire::topic(topic)?, *offset);
+            response.not_ready_reason = check.err().map(|error| error.to_string());
         }
         Target::Restore(token) => {
             let token: Result<RestoreToken, _> = token[..].try_into();

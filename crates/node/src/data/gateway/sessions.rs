@@ -1,4 +1,6 @@
 //! The gateway's own session with each group, and the check that a client uses only client sessions.
+//!
+//! A *session* is a numbered sequence of operations, which lets the state machine recognise retries.
 
 use super::local_group::not_a_client_session;
 use super::{Gateway, LocalGroup};
@@ -8,24 +10,24 @@ use tokio::time::Instant;
 impl Gateway {
     /// Returns the gateway's session with a group, or `None` while no session is open.
     pub(crate) fn session(&self, group: GroupId) -> Option<SessionId> {
-        let running = self.local_group(group).ok()?;
-        let session = running.forwarder.session();
+        let local_group = self.local_group(group).ok()?;
+        let session = local_group.forwarder.session();
         *session.borrow()
     }
 
-    /// Reports that the group's leader does not know the session `unknown`. Opens a new session, unless that has
-    /// happened already.
-    pub(crate) fn renew_session(&self, group: GroupId, unknown: SessionId) {
-        if let Ok(running) = self.local_group(group) {
-            running.forwarder.renew(unknown);
+    /// Reports that the group's leader does not know `lost_session`. Opens a new session, unless that has happened
+    /// already.
+    pub(crate) fn renew_session(&self, group: GroupId, lost_session: SessionId) {
+        if let Ok(local_group) = self.local_group(group) {
+            local_group.forwarder.renew(lost_session);
         }
     }
 
     /// Records that a client opened a session through this node.
     pub(crate) fn record_client_session(&self, group: GroupId, session: SessionId) {
         // If the group has no local replica, the node that has one checks the session.
-        if let Ok(running) = self.local_group(group) {
-            running.record_client_session(session);
+        if let Ok(local_group) = self.local_group(group) {
+            local_group.record_client_session(session);
         }
     }
 
@@ -39,14 +41,14 @@ impl Gateway {
     /// `SESSION_NOT_FOUND` if no client has opened the session; `NO_QUORUM` if the deadline passes.
     pub(crate) async fn check_client_session(
         &self,
-        running: &LocalGroup,
+        local_group: &LocalGroup,
         session: SessionId,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        if running.knows_client_session(session)? {
+        if local_group.knows_client_session(session)? {
             return Ok(());
         }
-        self.current_replica(running.group.id(), deadline).await?;
-        if running.knows_client_session(session)? { Ok(()) } else { Err(not_a_client_session(session)) }
+        self.current_replica(local_group.group.id(), deadline).await?;
+        if local_group.knows_client_session(session)? { Ok(()) } else { Err(not_a_client_session(session)) }
     }
 }

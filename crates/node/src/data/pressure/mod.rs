@@ -26,8 +26,9 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// A disk is slow if the log's syncs take this long on average, or the current sync has taken this long. Publishers
 /// notice a tenth of this, but disks that are merely busy stay well below it.
 const SLOW_SYNC: Duration = Duration::from_millis(500);
-/// A slow disk counts as slow for this long. Otherwise leadership would move back and forth with every short stall.
-const SLOW_FOR: Duration = Duration::from_secs(30);
+/// A disk counts as slow for this long after its last slow sync. Otherwise leadership would move back and forth with
+/// every short stall.
+const SLOW_HOLD_TIME: Duration = Duration::from_secs(30);
 /// Freed memory is returned to the OS once per this many measurements, because memory that the allocator keeps counts
 /// as used. Returning it takes a few milliseconds, during which allocations may block.
 const MEASUREMENTS_PER_TRIM: u32 = 30;
@@ -83,7 +84,7 @@ struct Inner {
     memory: Arc<dyn Memory>,
     free_bytes: AtomicU64,
     /// Whether any shortage might block a publish. Lets every publish skip the lock in the common case.
-    any: AtomicBool,
+    may_block: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -91,7 +92,7 @@ struct Inner {
 struct State {
     disk: Watermark,
     ram: Watermark,
-    used: MemoryUse,
+    memory_use: MemoryUse,
     /// The number of log syncs and their total time in microseconds, at the last measurement.
     syncs: (u64, u64),
     slow_until: Option<Instant>,
@@ -106,10 +107,10 @@ impl State {
 
     /// Marks the disk as slow if the log's syncs since the last measurement took too long.
     fn record_syncs(&mut self, stats: &StorageStats) {
-        let (syncs, us) = std::mem::replace(&mut self.syncs, (stats.syncs, stats.sync_us));
-        let mean = stats.sync_us.saturating_sub(us).checked_div(stats.syncs.saturating_sub(syncs));
-        if Duration::from_micros(mean.unwrap_or(0).max(stats.syncing_us)) >= SLOW_SYNC {
-            self.slow_until = Some(Instant::now() + SLOW_FOR);
+        let (syncs, sync_us) = std::mem::replace(&mut self.syncs, (stats.syncs, stats.sync_us));
+        let mean_us = stats.sync_us.saturating_sub(sync_us).checked_div(stats.syncs.saturating_sub(syncs));
+        if Duration::from_micros(mean_us.unwrap_or(0).max(stats.syncing_us)) >= SLOW_SYNC {
+            self.slow_until = Some(Instant::now() + SLOW_HOLD_TIME);
         }
     }
 }
@@ -127,7 +128,7 @@ impl Pressure {
             watermarks,
             memory,
             free_bytes: AtomicU64::new(0),
-            any: AtomicBool::new(false),
+            may_block: AtomicBool::new(false),
             state: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -140,7 +141,7 @@ impl Pressure {
 
     /// Returns this process's memory use at the last measurement.
     pub(crate) fn memory(&self) -> MemoryUse {
-        self.lock().used
+        self.lock().memory_use
     }
 
     /// Returns this node's shortages.
@@ -164,7 +165,7 @@ impl Pressure {
     }
 
     /// Returns whether a node last reported any shortage.
-    pub(crate) fn is_short(&self, node: NodeId) -> bool {
+    pub(crate) fn has_shortage(&self, node: NodeId) -> bool {
         self.of_node(node).is_any()
     }
 
@@ -188,14 +189,14 @@ impl Pressure {
         self.lock().record_syncs(&storage.stats());
         self.record_measurement(me, free, self.inner.memory.read());
         for group in registry.groups() {
-            if group.leadership().borrow().me {
-                self.record_leader(group.id(), self.blocks_publishes(me, &group));
+            if group.leadership().borrow().is_leader {
+                self.record_leader(group.id(), self.shortage_as_leader(me, &group));
             }
         }
     }
 
     /// The shortages because of which this node, as the leader of the group, must refuse publishes.
-    pub(crate) fn blocks_publishes(&self, me: NodeId, group: &Group) -> Shortage {
+    pub(crate) fn shortage_as_leader(&self, me: NodeId, group: &Group) -> Shortage {
         self.blocking_shortage(me, group.members().voters.iter().map(|v| v.node))
     }
 
@@ -209,7 +210,7 @@ impl Pressure {
     /// # Errors
     /// `DISK_LOW` or `MEMORY_HIGH`.
     pub(crate) fn check(&self, group: GroupId) -> Result<(), Refusal> {
-        if !self.inner.any.load(Ordering::Relaxed) {
+        if !self.inner.may_block.load(Ordering::Relaxed) {
             return Ok(());
         }
         let (own, leader) = {
@@ -236,23 +237,23 @@ impl Pressure {
     }
 
     /// Records a measurement of this node, `me`, and updates its shortages.
-    fn record_measurement(&self, me: NodeId, free_bytes: Option<u64>, used: MemoryUse) {
+    fn record_measurement(&self, me: NodeId, free_bytes: Option<u64>, memory_use: MemoryUse) {
         let watermarks = self.inner.watermarks;
         if let Some(free) = free_bytes {
             self.inner.free_bytes.store(free, Ordering::Relaxed);
         }
         self.change(|state| {
-            let before = state.reported.of_node(me);
+            let previous = state.reported.of_node(me);
             if let Some(free) = free_bytes {
-                state.disk.at_least(free, watermarks.disk_free_bytes_min);
+                state.disk.check_min(free, watermarks.disk_free_bytes_min);
             }
-            state.used = used;
-            if let Some(max) = watermarks.memory_max(used) {
-                state.ram.at_most(used.used_bytes, max);
+            state.memory_use = memory_use;
+            if let Some(max) = watermarks.memory_max(memory_use) {
+                state.ram.check_max(memory_use.used_bytes, max);
             }
             let own = state.own();
             state.reported.record_node(me, own);
-            if own != before {
+            if own != previous {
                 tracing::warn!(
                     disk_low = own.disk,
                     memory_high = own.memory,
@@ -263,10 +264,12 @@ impl Pressure {
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, update_state: impl FnOnce(&mut State)) {
         let mut state = self.lock();
-        change(&mut state);
-        self.inner.any.store(state.own().is_any() || state.reported.any_leader_blocked(), Ordering::Relaxed);
+        update_state(&mut state);
+        self.inner
+            .may_block
+            .store(state.own().is_any() || state.reported.any_leader_blocked(), Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

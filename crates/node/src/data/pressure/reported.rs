@@ -1,4 +1,4 @@
-//! The shortages that nodes and group leaders last reported.
+//! The resource shortages (see [`Shortage`]) that nodes and group leaders last reported.
 
 use super::Shortage;
 use quorate_types::{GroupId, NodeId};
@@ -33,13 +33,13 @@ impl ReportedShortages {
         !self.leaders.is_empty()
     }
 
-    /// Returns the shortages because of which the leader `me` must refuse publishes: its own, and any that affects
-    /// enough voters to leave no majority without it.
+    /// Returns the shortages because of which the leader `me` must refuse publishes: its own, and any shortage that
+    /// affects at least half of the voters.
     pub(super) fn blocking_shortage(&self, me: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Shortage {
         let voters: Vec<NodeId> = voters.into_iter().collect();
         let lacks = |resource: fn(Shortage) -> bool| {
-            let short = voters.iter().filter(|node| resource(self.of_node(**node))).count();
-            (voters.contains(&me) && resource(self.of_node(me))) || voters.len() <= 2 * short
+            let short_count = voters.iter().filter(|node| resource(self.of_node(**node))).count();
+            (voters.contains(&me) && resource(self.of_node(me))) || voters.len() <= 2 * short_count
         };
         Shortage { disk: lacks(|s| s.disk), memory: lacks(|s| s.memory), slow: false }
     }

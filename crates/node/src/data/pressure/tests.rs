@@ -70,7 +70,7 @@ fn node_refuses_publishes_until_shortage_clears_with_margin() {
     assert_eq!(measure(1_650, 1_600), Some(Reason::DiskLow));
     assert_eq!(measure(1_700, 1_600), None);
     assert_eq!(measure(1_700, 1_601), Some(Reason::MemoryHigh), "above 80% of the limit");
-    assert!(pressure.is_short(node(1)) && !pressure.is_short(node(2)));
+    assert!(pressure.has_shortage(node(1)) && !pressure.has_shortage(node(2)));
     assert_eq!(measure(1_700, 1_550), Some(Reason::MemoryHigh));
     assert_eq!(measure(1_700, 1_500), None);
     assert_eq!((pressure.free_bytes(), pressure.memory().used_bytes), (1_700, 1_500));
@@ -82,13 +82,13 @@ async fn disk_stays_slow_for_a_while_after_long_syncs() {
     let measure = |syncs: u64, sync_us: u64, syncing_us: u64| {
         pressure.lock().record_syncs(&StorageStats { syncs, sync_us, syncing_us, ..StorageStats::default() });
         pressure.record_measurement(node(1), None, MemoryUse::default());
-        (pressure.own().slow, pressure.is_short(node(1)), reason(&pressure, 1))
+        (pressure.own().slow, pressure.has_shortage(node(1)), reason(&pressure, 1))
     };
     let (quick, slow) = ((false, false, None), (true, true, None));
     assert_eq!(measure(100, 1_000_000, 0), quick);
     assert_eq!(measure(102, 1_900_000, 499_999), quick);
     assert_eq!(measure(103, 2_400_000, 0), slow, "one write took half a second");
-    tokio::time::advance(SLOW_FOR).await;
+    tokio::time::advance(SLOW_HOLD_TIME).await;
     assert_eq!(measure(103, 2_400_000, 0), quick, "an idle disk is not slow");
     assert_eq!(measure(103, 2_400_000, 500_000), slow, "the current sync is stuck");
 }

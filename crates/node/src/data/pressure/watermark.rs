@@ -6,24 +6,24 @@ const HYSTERESIS_DIVISOR: u64 = 16;
 /// Tracks whether a level has crossed its threshold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watermark {
-    tripped: bool,
+    is_tripped: bool,
 }
 
 impl Watermark {
     pub(super) fn is_tripped(self) -> bool {
-        self.tripped
+        self.is_tripped
     }
 
     /// Trips if `level` is below `min`. Once tripped, it resets only at a sixteenth above `min`.
-    pub(super) fn at_least(&mut self, level: u64, min: u64) {
-        let enough = if self.tripped { min.saturating_add(min / HYSTERESIS_DIVISOR) } else { min };
-        self.tripped = level < enough;
+    pub(super) fn check_min(&mut self, level: u64, min: u64) {
+        let threshold = if self.is_tripped { min.saturating_add(min / HYSTERESIS_DIVISOR) } else { min };
+        self.is_tripped = level < threshold;
     }
 
     /// Trips if `level` is above `max`. Once tripped, it resets only at a sixteenth below `max`.
-    pub(super) fn at_most(&mut self, level: u64, max: u64) {
-        let enough = if self.tripped { max - max / HYSTERESIS_DIVISOR } else { max };
-        self.tripped = level > enough;
+    pub(super) fn check_max(&mut self, level: u64, max: u64) {
+        let threshold = if self.is_tripped { max - max / HYSTERESIS_DIVISOR } else { max };
+        self.is_tripped = level > threshold;
     }
 }
 
@@ -41,11 +41,11 @@ mod tests {
             };
             levels.iter().map(&mut at).collect()
         };
-        let disk: fn(&mut Watermark, u64) = |mark, level| mark.at_least(level, 160);
+        let disk: fn(&mut Watermark, u64) = |mark, level| mark.check_min(level, 160);
         assert_eq!(follow(disk, &[160, 159, 160, 169, 170, 160]), [false, true, true, true, false, false]);
-        let memory: fn(&mut Watermark, u64) = |mark, level| mark.at_most(level, 160);
+        let memory: fn(&mut Watermark, u64) = |mark, level| mark.check_max(level, 160);
         assert_eq!(follow(memory, &[160, 161, 160, 151, 150, 160]), [false, true, true, true, false, false]);
-        let never: fn(&mut Watermark, u64) = |mark, level| mark.at_least(level, u64::MAX);
+        let never: fn(&mut Watermark, u64) = |mark, level| mark.check_min(level, u64::MAX);
         assert_eq!(follow(never, &[u64::MAX - 1, u64::MAX]), [true, false]);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The capacity of the bucket: after a pause, this much time's worth may pass at once.
+/// The capacity of the bucket: after a pause, the amount that the rate allows in this time may be taken at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// A rate limiter that uses the generic cell rate algorithm. It stores only the time at which everything taken so far
@@ -16,20 +16,20 @@ pub(super) struct Bucket {
 impl Bucket {
     /// Returns how long to wait before the next [`Self::take`]. When the wait is zero, any amount may be taken, so a
     /// request larger than the bucket also passes. The next request then waits for the excess.
-    pub(super) fn wait(&self, now: Instant) -> Duration {
+    pub(super) fn wait_time(&self, now: Instant) -> Duration {
         self.drained_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now).saturating_sub(BURST))
     }
 
     /// Takes `amount` at a rate of `per_second`, which must not be 0.
     pub(super) fn take(&mut self, amount: u64, per_second: u64, now: Instant) {
-        let from = self.drained_at.map_or(now, |at| at.max(now));
+        let start = self.drained_at.map_or(now, |at| at.max(now));
         // Ten years: longer than any client waits, and small enough not to overflow an `Instant`.
-        const LONGEST: Duration = Duration::from_secs(315_360_000);
+        const COST_MAX: Duration = Duration::from_secs(315_360_000);
         let rate = per_second.max(1);
         let nanos = u128::from(amount % rate) * 1_000_000_000 / u128::from(rate);
-        let rest = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-        let took = Duration::from_secs(amount / rate).saturating_add(rest).min(LONGEST);
-        self.drained_at = from.checked_add(took).or(self.drained_at);
+        let fraction = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        let cost = Duration::from_secs(amount / rate).saturating_add(fraction).min(COST_MAX);
+        self.drained_at = start.checked_add(cost).or(self.drained_at);
     }
 }
 
@@ -42,17 +42,20 @@ mod tests {
         let (mut bucket, now) = (Bucket::default(), Instant::now());
         let at = |ms: u64| now + Duration::from_millis(ms);
         for _ in 0..=10 {
-            assert_eq!(bucket.wait(now), Duration::ZERO);
+            assert_eq!(bucket.wait_time(now), Duration::ZERO);
             bucket.take(1, 10, now);
         }
-        assert_eq!(bucket.wait(now), Duration::from_millis(100));
-        assert_eq!((bucket.wait(at(99)), bucket.wait(at(100))), (Duration::from_millis(1), Duration::ZERO));
+        assert_eq!(bucket.wait_time(now), Duration::from_millis(100));
+        assert_eq!(
+            (bucket.wait_time(at(99)), bucket.wait_time(at(100))),
+            (Duration::from_millis(1), Duration::ZERO)
+        );
         bucket.take(1, 10, at(100));
-        assert_eq!(bucket.wait(at(100)), Duration::from_millis(100));
+        assert_eq!(bucket.wait_time(at(100)), Duration::from_millis(100));
         // After a pause, the burst is again one second's worth and no more.
-        assert_eq!(bucket.wait(at(60_000)), Duration::ZERO);
+        assert_eq!(bucket.wait_time(at(60_000)), Duration::ZERO);
         bucket.take(25, 10, at(60_000));
-        assert_eq!(bucket.wait(at(60_000)), Duration::from_millis(1_500));
+        assert_eq!(bucket.wait_time(at(60_000)), Duration::from_millis(1_500));
     }
 
     #[test]
@@ -60,7 +63,7 @@ mod tests {
         let (mut bucket, begun) = (Bucket::default(), Instant::now());
         let (mut now, mut taken) = (begun, 0);
         while now < begun + Duration::from_secs(30) {
-            now += bucket.wait(now);
+            now += bucket.wait_time(now);
             bucket.take(7, 1_000, now);
             taken += 7;
         }
@@ -74,6 +77,6 @@ mod tests {
             bucket.take(u64::MAX, 1, now);
             bucket.take(u64::MAX, u64::MAX, now);
         }
-        assert!(bucket.wait(now) > Duration::from_secs(1_000_000));
+        assert!(bucket.wait_time(now) > Duration::from_secs(1_000_000));
     }
 }

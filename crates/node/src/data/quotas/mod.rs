@@ -26,7 +26,7 @@ pub(crate) struct Quotas {
 #[derive(Debug, Default)]
 struct Inner {
     /// Whether any quota is set. Lets every publish skip the lock in the common case.
-    any: AtomicBool,
+    has_quotas: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -59,20 +59,20 @@ pub(crate) fn quota_keys(namespace: &NamespaceName, user: Option<&str>) -> Vec<Q
 
 impl Quotas {
     /// Replaces all quotas. A quota that existed before keeps its usage.
-    pub(crate) fn set(&self, all: BTreeMap<QuotaTarget, Quota>) {
+    pub(crate) fn set(&self, quotas: BTreeMap<QuotaTarget, Quota>) {
         let mut state = self.lock();
-        let mut before = std::mem::take(&mut state.quotas);
+        let mut old_quotas = std::mem::take(&mut state.quotas);
         let usage = |(key, quota): (QuotaTarget, Quota)| {
-            let usage = QuotaUsage { quota, ..before.remove(&key).unwrap_or_default() };
+            let usage = QuotaUsage { quota, ..old_quotas.remove(&key).unwrap_or_default() };
             (key, usage)
         };
-        state.quotas = all.into_iter().map(usage).collect();
-        self.inner.any.store(!state.quotas.is_empty(), Ordering::Relaxed);
+        state.quotas = quotas.into_iter().map(usage).collect();
+        self.inner.has_quotas.store(!state.quotas.is_empty(), Ordering::Relaxed);
     }
 
     /// Returns whether any quota is set.
-    pub(crate) fn any(&self) -> bool {
-        self.inner.any.load(Ordering::Relaxed)
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.inner.has_quotas.load(Ordering::Relaxed)
     }
 
     /// Charges a publish to the quotas in `keys`, if none of them is currently exceeded.
@@ -85,7 +85,7 @@ impl Quotas {
         messages: u64,
         bytes: u64,
     ) -> Result<(), Exceeded> {
-        if !self.any() {
+        if !self.has_quotas() {
             return Ok(());
         }
         let now = Instant::now();
@@ -140,7 +140,7 @@ impl QuotaUsage {
         let rates =
             [(messages_per_second, self.messages, "messages"), (bytes_per_second, self.bytes, "bytes")];
         let waits =
-            rates.into_iter().filter_map(|(rate, bucket, what)| Some((bucket.wait(now), rate?, what)));
+            rates.into_iter().filter_map(|(rate, bucket, what)| Some((bucket.wait_time(now), rate?, what)));
         let (wait, rate, what) = waits.max_by_key(|(wait, ..)| *wait).filter(|(wait, ..)| !wait.is_zero())?;
         let text = format!(
             "{} may publish {rate} {what} a second through each node: retry in {} ms",

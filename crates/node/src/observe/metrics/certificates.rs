@@ -21,7 +21,7 @@ impl fmt::Debug for Certificates {
 impl Collector for Certificates {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Expiry of the port's TLS certificate, in seconds since 1970";
-        let known = self.0.iter().filter_map(|(port, expires_at)| Some(([("port", *port)], expires_at()?)));
-        Page(encoder).gauges("quorate_tls_certificate_expiry_seconds", help, known)
+        let samples = self.0.iter().filter_map(|(port, expires_at)| Some(([("port", *port)], expires_at()?)));
+        Page(encoder).gauges("quorate_tls_certificate_expiry_seconds", help, samples)
     }
 }

@@ -90,144 +90,156 @@ impl DataMetrics {
     }
 
     fn register_publishing(&self, registry: &mut Registry) {
-        let m = self.clone();
+        let metrics = self.clone();
         registry.register(
             "quorate_published_messages",
             "Messages confirmed to publishers connected to this node",
-            m.published_messages,
+            metrics.published_messages,
         );
         registry.register(
             "quorate_published_bytes",
             "Encoded bytes of messages confirmed by this node",
-            m.published_bytes,
+            metrics.published_bytes,
         );
         registry.register(
             "quorate_publish_refused",
             "Publishes refused by this node, by reason",
-            m.publish_refused,
+            metrics.publish_refused,
         );
         registry.register(
             "quorate_publish_duplicates",
             "Publishes skipped as duplicates because their topic already had the message ID",
-            m.publish_duplicates,
+            metrics.publish_duplicates,
         );
         registry.register(
             "quorate_publish_seconds",
             "Time from the arrival of a publish to its confirm",
-            m.histograms.publish_seconds,
+            metrics.histograms.publish_seconds,
         );
-        registry.register("quorate_entries", "Raft entries proposed by this node as a leader", m.entries);
+        registry.register(
+            "quorate_entries",
+            "Raft entries proposed by this node as a leader",
+            metrics.entries,
+        );
         registry.register(
             "quorate_entry_operations",
             "Operations per proposed Raft entry",
-            m.histograms.entry_operations,
+            metrics.histograms.entry_operations,
         );
-        registry.register("quorate_entry_bytes", "Bytes per proposed Raft entry", m.histograms.entry_bytes);
+        registry.register(
+            "quorate_entry_bytes",
+            "Bytes per proposed Raft entry",
+            metrics.histograms.entry_bytes,
+        );
         registry.register(
             "quorate_forward_retries",
             "Times that this node retried forwarding its operations to a group's leader",
-            m.forward_retries,
+            metrics.forward_retries,
         );
     }
 
     fn register_consuming(&self, registry: &mut Registry) {
-        let m = self.clone();
-        registry.register("quorate_consumers", "Consumers connected to this node", m.consumers);
+        let metrics = self.clone();
+        registry.register("quorate_consumers", "Consumers connected to this node", metrics.consumers);
         registry.register(
             "quorate_delivered_messages",
             "Messages delivered to consumers connected to this node",
-            m.delivered_messages,
+            metrics.delivered_messages,
         );
         registry.register(
             "quorate_settle_requests",
             "Settle requests received from consumers connected to this node",
-            m.settle_requests,
+            metrics.settle_requests,
         );
         registry.register(
             "quorate_read_messages",
             "Messages sent to readers through this node",
-            m.read_messages,
+            metrics.read_messages,
         );
         registry.register(
             "quorate_requests_refused",
             "Client requests refused by this node, by reason, excluding publishes on a stream",
-            m.requests_refused,
+            metrics.requests_refused,
         );
         registry.register(
             "quorate_settled_messages",
             "Messages settled by consumers connected to this node",
-            m.settled_messages,
+            metrics.settled_messages,
         );
         registry.register(
             "quorate_settle_stale_messages",
             "Messages that a consumer on this node tried to settle after its lease had ended",
-            m.settle_stale,
+            metrics.settle_stale,
         );
         registry.register(
             "quorate_settle_refused",
             "Refused settle requests of consumers connected to this node",
-            m.settle_refused,
+            metrics.settle_refused,
         );
         registry.register(
             "quorate_replies_dropped",
             "Replies dropped because their inbox was full",
-            m.replies_dropped,
+            metrics.replies_dropped,
         );
     }
 
     fn register_connections_and_traces(&self, registry: &mut Registry) {
-        let m = self.clone();
-        registry.register("quorate_client_connections", "Open client connections", m.client_connections.open);
+        let metrics = self.clone();
+        registry.register(
+            "quorate_client_connections",
+            "Open client connections",
+            metrics.client_connections.open,
+        );
         registry.register(
             "quorate_client_connections_accepted",
             "Accepted client connections",
-            m.client_connections.accepted,
+            metrics.client_connections.accepted,
         );
         registry.register(
             "quorate_client_connections_refused",
             "Times that a client was refused at the connection limit",
-            m.client_connections.refused,
+            metrics.client_connections.refused,
         );
         registry.register(
             "quorate_client_connections_evicted",
             "Client connections that were closed to make room for others",
-            m.client_connections.evicted,
+            metrics.client_connections.evicted,
         );
         registry.register(
             "quorate_peer_connections",
             "Open connections from other nodes",
-            m.peer_connections.open,
+            metrics.peer_connections.open,
         );
         registry.register(
             "quorate_peer_connections_accepted",
             "Accepted connections from other nodes",
-            m.peer_connections.accepted,
+            metrics.peer_connections.accepted,
         );
         registry.register(
             "quorate_spans_dropped",
             "Trace spans dropped because the collector was unreachable or too slow",
-            m.spans_dropped,
+            metrics.spans_dropped,
         );
     }
 
     /// Returns the current values of the main counters and gauges.
     pub(crate) fn values(&self) -> CounterValues {
-        let open = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or_default();
+        let gauge_value = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or_default();
         CounterValues {
             published_messages: self.published_messages.get(),
             published_bytes: self.published_bytes.get(),
             publishes_refused: self.publishes_refused.get(),
             delivered_messages: self.delivered_messages.get(),
             settled_messages: self.settled_messages.get(),
-            client_connections: open(&self.client_connections.open),
-            consumers: open(&self.consumers),
+            client_connections: gauge_value(&self.client_connections.open),
+            consumers: gauge_value(&self.consumers),
         }
     }
 
-    pub(crate) fn published(&self, messages: u64, bytes: u64, took: Duration) {
+    pub(crate) fn published(&self, messages: u64, bytes: u64, latency: Duration) {
         self.published_messages.inc_by(messages);
         self.published_bytes.inc_by(bytes);
-        self.histograms.publish_seconds.observe(took.as_secs_f64());
+        self.histograms.publish_seconds.observe(latency.as_secs_f64());
     }
 
     pub(crate) fn publish_refused(&self, reason: Reason) {

@@ -5,7 +5,7 @@ use crate::observe::stats::GroupStats;
 use quorate_consensus::Role;
 use std::fmt;
 
-const fn name(role: Role) -> &'static str {
+const fn role_name(role: Role) -> &'static str {
     match role {
         Role::Learner => "learner",
         Role::Follower => "follower",
@@ -19,9 +19,9 @@ fn label(group: &GroupStats) -> Label<'static> {
     ("group", group.id().to_string().into())
 }
 
-pub(super) fn write(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
+pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let mut each = |name: &str, help: &str, value: &dyn Fn(&GroupStats) -> u64| {
-        page.gauges(name, help, all.iter().map(|group| ([label(group)], value(group))))
+        page.gauges(name, help, groups.iter().map(|group| ([label(group)], value(group))))
     };
     each("quorate_group_leader", "1 while this node leads the group", &|g| u64::from(g.is_leader()))?;
     let help = "1 while this node knows the group's leader";
@@ -33,7 +33,7 @@ pub(super) fn write(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
     let help = "Nodes that replicate the group's log without voting";
     each("quorate_group_learners", help, &|g| g.status.members.learners.len() as u64)?;
     each("quorate_group_last_index", "Index of the last entry in this node's log of the group", &|g| {
-        g.status.last.unwrap_or_default()
+        g.status.last_index.unwrap_or_default()
     })?;
     let help = "Index of the group's last entry that this node knows to be committed";
     each("quorate_group_commit_index", help, &|g| g.status.committed.map_or(0, |id| id.index))?;
@@ -43,7 +43,7 @@ pub(super) fn write(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
     each("quorate_group_snapshot_index", help, &|g| g.status.snapshot.map_or(0, |id| id.index))?;
     each("quorate_group_log_entries", "Entries in this node's log of the group", &|g| {
         let purged = g.status.purged.map_or(0, |id| id.index);
-        g.status.last.unwrap_or_default().saturating_sub(purged)
+        g.status.last_index.unwrap_or_default().saturating_sub(purged)
     })?;
     let help = "The group's state machine version";
     each("quorate_group_machine_version", help, &|g| u64::from(g.status.machine_version))?;
@@ -65,32 +65,32 @@ pub(super) fn write(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
     let help = "Operations submitted through this node that the group has not answered yet";
     each("quorate_pending_operations", help, &|g| g.pending_operations as u64)?;
     let help = "Seconds by which the group's log time is ahead of this node's clock";
-    let ahead = all.iter().map(|group| ([label(group)], group.time_ahead.as_secs_f64()));
+    let ahead = groups.iter().map(|group| ([label(group)], group.time_ahead.as_secs_f64()));
     page.gauges("quorate_group_time_ahead_seconds", help, ahead)?;
-    roles(page, all)?;
-    leader_metrics(page, all)
+    roles(page, groups)?;
+    leader_metrics(page, groups)
 }
 
-fn roles(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
-    let row = |g: &GroupStats| ([label(g), ("role", name(g.status.role).into())], 1_u64);
+fn roles(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
+    let row = |g: &GroupStats| ([label(g), ("role", role_name(g.status.role).into())], 1_u64);
     let help =
         "This node's Raft role in the group, as a label: leader, follower, candidate, learner or stopped";
-    page.gauges("quorate_group_role", help, all.iter().map(row))
+    page.gauges("quorate_group_role", help, groups.iter().map(row))
 }
 
 /// Writes the metrics that only a group's leader can report.
-fn leader_metrics(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
-    let led = || all.iter().filter(|g| g.is_leader());
-    let lag = led().flat_map(|g| {
-        let last = g.status.last.unwrap_or_default();
-        g.status.matched.iter().map(move |(voter, at)| {
+fn leader_metrics(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
+    let led_groups = || groups.iter().filter(|g| g.is_leader());
+    let lag = led_groups().flat_map(|g| {
+        let last = g.status.last_index.unwrap_or_default();
+        g.status.matched.iter().map(move |(voter, matched_index)| {
             let labels: [Label<'static>; 2] = [label(g), ("node", voter.node.to_string().into())];
-            (labels, last.saturating_sub(at.unwrap_or_default()))
+            (labels, last.saturating_sub(matched_index.unwrap_or_default()))
         })
     });
     let help = "Entries by which a member's log lags behind the leader's; reported by the leader";
     page.gauges("quorate_group_replication_lag_entries", help, lag)?;
-    let age = led().filter_map(|g| g.status.quorum_ack_age.map(|age| ([label(g)], age.as_secs_f64())));
+    let age = led_groups().filter_map(|g| g.status.quorum_ack_age.map(|age| ([label(g)], age.as_secs_f64())));
     let help = "Seconds since a majority of the group last acknowledged the leader; reported by the leader";
     page.gauges("quorate_group_quorum_age_seconds", help, age)
 }

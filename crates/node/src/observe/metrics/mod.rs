@@ -41,9 +41,9 @@ impl Metrics {
         let mut text = String::new();
         encode_registry(&mut text, &self.registry)?;
         if let Some(stats) = stats {
-            let mut read = Registry::default();
-            read.register_collector(Box::new(StatsCollector(stats)));
-            encode_registry(&mut text, &read)?;
+            let mut stats_registry = Registry::default();
+            stats_registry.register_collector(Box::new(StatsCollector(stats)));
+            encode_registry(&mut text, &stats_registry)?;
         }
         encode_eof(&mut text)?;
         Ok(text)

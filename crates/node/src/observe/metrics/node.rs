@@ -17,7 +17,7 @@ pub(super) fn write(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
     page.gauge(
         "quorate_ready",
         "1 while this node is ready: it serves as a voter of all its groups",
-        u64::from(stats.ready),
+        u64::from(stats.is_ready),
     )?;
     let help = "Time at which the node started to serve, in seconds since 1970";
     page.gauge("quorate_start_timestamp_seconds", help, stats.started_at)?;
@@ -34,10 +34,10 @@ pub(super) fn write(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
     let help =
         "Limit on this node's bytes of pending operations; above it, publishes are refused with OVERLOADED";
     page.gauge("quorate_pending_bytes_max", help, stats.pending_bytes_max)?;
-    log(page, &stats.storage)
+    write_log_metrics(page, &stats.storage)
 }
 
-fn log(page: &mut Page<'_>, stats: &StorageStats) -> fmt::Result {
+fn write_log_metrics(page: &mut Page<'_>, stats: &StorageStats) -> fmt::Result {
     page.gauge("quorate_log_bytes", "Bytes of log segments in use", stats.log_bytes)?;
     page.gauge("quorate_log_live_bytes", "Bytes in the log that are still needed", stats.live_bytes)?;
     page.gauge("quorate_log_segments", "Log segments in use", stats.segments)?;

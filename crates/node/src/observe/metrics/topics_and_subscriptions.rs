@@ -5,9 +5,9 @@ use crate::observe::stats::GroupStats;
 use quorate_machine::{MessageCounters, SubscriptionStats, TopicStats};
 use std::fmt;
 
-pub(super) fn write(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
-    topics(page, all)?;
-    subscriptions(page, all)
+pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
+    topics(page, groups)?;
+    subscriptions(page, groups)
 }
 
 type Labels<'a> = [Label<'a>; 3];
@@ -20,13 +20,13 @@ fn labels<'a>(group: &'a GroupStats, kind: &'static str, name: &'a str) -> Label
     ]
 }
 
-fn topics(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
+fn topics(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let each = || {
         let topics = |g| {
             let topics = GroupStats::topics(g).iter();
             topics.map(move |topic: &TopicStats| (labels(g, "topic", topic.name.as_str()), topic))
         };
-        all.iter().flat_map(topics)
+        groups.iter().flat_map(topics)
     };
     let help = "Messages published to the topic since it was created";
     page.counters("quorate_topic_published", help, each().map(|(labels, topic)| (labels, topic.published)))?;
@@ -49,13 +49,13 @@ fn topics(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
     page.gauges("quorate_topic_live_bytes", help, compacted().map(|(labels, (_, bytes))| (labels, bytes)))
 }
 
-fn subscriptions(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
+fn subscriptions(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let each = || {
         let subscriptions = |g| {
             let all = GroupStats::subscriptions(g).iter();
             all.map(move |s: &SubscriptionStats| (labels(g, "subscription", s.name.as_str()), s))
         };
-        all.iter().flat_map(subscriptions)
+        groups.iter().flat_map(subscriptions)
     };
     let states = each().flat_map(|([group, namespace, name], s)| {
         let row = move |(state, count): (&'static str, u64)| {
@@ -98,17 +98,17 @@ fn subscriptions(page: &mut Page<'_>, all: &[GroupStats]) -> fmt::Result {
     page.gauges("quorate_subscription_oldest_unsettled_timestamp_seconds", help, oldest)
 }
 
-fn counts_by_state(l: &MessageCounters) -> [(&'static str, u64); 10] {
+fn counts_by_state(counters: &MessageCounters) -> [(&'static str, u64); 10] {
     [
-        ("routed", l.routed),
-        ("ready", l.ready),
-        ("leased", l.leased),
-        ("delayed", l.delayed),
-        ("dead", l.dead),
-        ("acked", l.acked),
-        ("expired", l.expired),
-        ("dead_lettered", l.dead_lettered),
-        ("dropped", l.dropped),
-        ("purged", l.purged),
+        ("routed", counters.routed),
+        ("ready", counters.ready),
+        ("leased", counters.leased),
+        ("delayed", counters.delayed),
+        ("dead", counters.dead),
+        ("acked", counters.acked),
+        ("expired", counters.expired),
+        ("dead_lettered", counters.dead_lettered),
+        ("dropped", counters.dropped),
+        ("purged", counters.purged),
     ]
 }

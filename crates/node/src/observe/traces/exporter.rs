@@ -58,9 +58,9 @@ impl Exporter {
             };
             let Some(first) = first else { return };
             let mut spans = vec![first];
-            let until = Instant::now() + LINGER;
+            let deadline = Instant::now() + LINGER;
             while spans.len() < BATCH_MAX && !stop.is_cancelled() {
-                match timeout_at(until, finished.recv()).await {
+                match timeout_at(deadline, finished.recv()).await {
                     Ok(Some(span)) => spans.push(span),
                     Ok(None) | Err(_) => break,
                 }

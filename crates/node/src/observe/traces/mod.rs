@@ -44,7 +44,7 @@ struct Inner {
     sample_threshold: u128,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
-    ended: mpsc::Sender<otlp::Span>,
+    export_queue: mpsc::Sender<otlp::Span>,
     metrics: DataMetrics,
 }
 
@@ -69,15 +69,15 @@ impl Traces {
         stop: CancellationToken,
     ) -> Result<Self, AddressError> {
         let Some(collector) = &config.collector else { return Ok(Self::default()) };
-        let (ended, finished) = mpsc::channel(QUEUED_SPANS_MAX);
+        let (export_queue, receiver) = mpsc::channel(QUEUED_SPANS_MAX);
         let exporter = Exporter::new(collector, &*environment.collector, (node, cluster), metrics.clone())?;
-        tokio::spawn(exporter.run(finished, stop));
+        tokio::spawn(exporter.run(receiver, stop));
         let inner = Inner {
             node,
             sample_threshold: sample_threshold(config.per_million),
             clock: environment.clock,
             entropy: environment.entropy,
-            ended,
+            export_queue,
             metrics,
         };
         Ok(Self(Some(Arc::new(inner))))
@@ -113,7 +113,8 @@ impl Traces {
         }))
     }
 
-    /// Like [`Self::begin_for_messages`], for the `count` messages in the fragment of a publish operation.
+    /// Like [`Self::begin_for_messages`], for the `count` messages in `fragment`, the encoded payloads of a publish
+    /// operation.
     pub(crate) fn begin_for_fragment(
         &self,
         kind: Kind,
@@ -125,9 +126,9 @@ impl Traces {
             return Spans::default();
         }
         let Ok(count) = u32::try_from(count) else { return Spans::default() };
-        let whole = Bytes::from(fragment.parts().concat());
+        let encoded = Bytes::from(fragment.parts().concat());
         // A malformed fragment gets no spans. It is refused elsewhere.
-        let messages = quorate_machine::block::bodies(&whole, 0, 0, count).unwrap_or_default();
+        let messages = quorate_machine::block::bodies(&encoded, 0, 0, count).unwrap_or_default();
         self.begin_for_messages(kind, &messages, annotate)
     }
 
@@ -146,7 +147,7 @@ impl Inner {
     }
 
     fn enqueue(&self, span: otlp::Span) {
-        if self.ended.try_send(span).is_err() {
+        if self.export_queue.try_send(span).is_err() {
             self.metrics.spans_dropped(1);
         }
     }

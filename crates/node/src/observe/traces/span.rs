@@ -44,22 +44,30 @@ pub(crate) struct Span {
     inner: Arc<Inner>,
     kind: Kind,
     parent: TraceParent,
-    /// The wall-clock start time. The duration is measured from `started`, which is monotonic.
-    wall: Millis,
-    started: Instant,
+    /// The wall-clock start time. The duration is measured from `started_at`, which is monotonic.
+    start_time: Millis,
+    started_at: Instant,
     attributes: Vec<KeyValue>,
-    failed: Option<String>,
+    error: Option<String>,
 }
 
 impl Span {
     pub(super) fn begin(inner: Arc<Inner>, kind: Kind, parent: TraceParent) -> Self {
-        let wall = inner.clock.now();
-        Self { inner, kind, parent, wall, started: Instant::now(), attributes: Vec::new(), failed: None }
+        let start_time = inner.clock.now();
+        Self {
+            inner,
+            kind,
+            parent,
+            start_time,
+            started_at: Instant::now(),
+            attributes: Vec::new(),
+            error: None,
+        }
     }
 
-    /// Moves the start back to `at`, a timestamp from the log.
-    pub(crate) fn backdate(&mut self, at: Millis) {
-        self.wall = at.min(self.wall);
+    /// Moves the start back to `timestamp`, which comes from the log.
+    pub(crate) fn backdate(&mut self, timestamp: Millis) {
+        self.start_time = timestamp.min(self.start_time);
     }
 
     /// Adds a string attribute. Use the name from OpenTelemetry's semantic conventions if one exists.
@@ -77,7 +85,7 @@ impl Span {
     }
 
     fn fail(&mut self, refusal: &Refusal) {
-        self.failed = Some(refusal.to_string());
+        self.error = Some(refusal.to_string());
     }
 }
 
@@ -88,14 +96,17 @@ pub(super) fn attribute(name: &str, value: Value) -> KeyValue {
 impl Drop for Span {
     fn drop(&mut self) {
         let now = self.inner.clock.now();
-        let start_ns = self.wall.get().saturating_mul(1_000_000);
-        let lasted = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let start_ns = self.start_time.get().saturating_mul(1_000_000);
+        let duration_ns = u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
         // A delivery span is backdated, so it ends by the wall clock. The others use the monotonic clock, which cannot
         // jump.
-        let end =
-            if self.kind == Kind::Deliver { now.get().saturating_mul(1_000_000) } else { start_ns + lasted };
+        let end_ns = if self.kind == Kind::Deliver {
+            now.get().saturating_mul(1_000_000)
+        } else {
+            start_ns + duration_ns
+        };
         let status =
-            self.failed.take().map(|message| otlp::Status { message, code: StatusCode::Error.into() });
+            self.error.take().map(|message| otlp::Status { message, code: StatusCode::Error.into() });
         self.attributes.push(attribute("messaging.system", Value::StringValue("quorate".to_owned())));
         let node = i64::try_from(self.inner.node.get()).unwrap_or(i64::MAX);
         self.attributes.push(attribute("quorate.node", Value::IntValue(node)));
@@ -106,7 +117,7 @@ impl Drop for Span {
             name: self.kind.name().to_owned(),
             kind: self.kind.to_otlp().into(),
             start_time_unix_nano: start_ns,
-            end_time_unix_nano: end.max(start_ns),
+            end_time_unix_nano: end_ns.max(start_ns),
             attributes: std::mem::take(&mut self.attributes),
             status,
             ..otlp::Span::default()

@@ -21,13 +21,13 @@ impl Entropy for Fixed {
 }
 
 fn traces(per_million: u32) -> (Traces, mpsc::Receiver<otlp::Span>) {
-    let (ended, finished) = mpsc::channel(2);
+    let (export_queue, finished) = mpsc::channel(2);
     let inner = Inner {
         node: NodeId::new(3),
         sample_threshold: sample_threshold(per_million),
         clock: Arc::new(Fixed),
         entropy: Arc::new(Fixed),
-        ended,
+        export_queue,
         metrics: Metrics::new(Vec::new()).data,
     };
     (Traces(Some(Arc::new(inner))), finished)

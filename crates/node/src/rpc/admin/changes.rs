@@ -1,4 +1,6 @@
 //! Applies changes of topics, subscriptions and bindings to the affected shards of a namespace.
+//!
+//! A topic lives on its *home shard*, which is derived from its name, unless it is *spread* by key over all shards.
 
 use crate::data::gateway::{NamespaceShards, ShardLocation};
 use crate::rpc::admin::AdminService;
@@ -24,14 +26,14 @@ impl AdminService {
         // Validate the request before contacting any shard.
         request.operations(self.create_topics)?;
         let namespace = self.gateway.shards(request.namespace()).await?;
-        let changed = self.change_in(&namespace, request).await;
-        if !changed.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
-            return changed;
+        let result = self.change_in(&namespace, request).await;
+        if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
+            return result;
         }
         // The namespace was deleted. It may have been recreated since, with different shards from those that this node
         // knew.
         let current = self.gateway.current_shards(request.namespace()).await?;
-        if current == namespace { changed } else { self.change_in(&current, request).await }
+        if current == namespace { result } else { self.change_in(&current, request).await }
     }
 
     async fn change_in<Q: ShardChange>(
@@ -39,22 +41,22 @@ impl AdminService {
         namespace: &NamespaceShards,
         request: &Q,
     ) -> Result<Q::Response, Refusal> {
-        let has_several = namespace.shards().is_sharded();
-        let only = match request.shard() {
-            None if has_several => None,
+        let is_sharded = namespace.shards().is_sharded();
+        let single_shard = match request.shard() {
+            None if is_sharded => None,
             shard => Some(namespace.given_or_only(shard)?),
         };
-        if only.is_none() && request.number().is_some() {
+        if single_shard.is_none() && request.number().is_some() {
             let text = "sequence numbers are counted per shard: name a shard, and use a separate session for each shard";
             return Err(Refusal::new(Reason::WrongShard, text));
         }
         if let Scope::DeleteTopic(topic) = request.scope()
-            && has_several
+            && is_sharded
         {
             self.check_unused(namespace, topic).await?;
         }
-        if let Some(at) = only {
-            return self.change_shard(at, request).await;
+        if let Some(location) = single_shard {
+            return self.change_shard(location, request).await;
         }
         let is_spread = |topic: String| async move { self.is_spread(namespace, &topic).await };
         let change_shard =
@@ -64,30 +66,30 @@ impl AdminService {
 
     async fn change_shard<Q: ShardChange>(
         &self,
-        at: ShardLocation,
+        location: ShardLocation,
         request: &Q,
     ) -> Result<Q::Response, Refusal> {
         if let Scope::CreateTopic { name, spread: false } = request.scope()
-            && !at.place.is_home_of(name)
+            && !location.place.is_home_of(name)
         {
-            let text = format!("shard {} is not the home shard of topic {name}", at.place.shard);
+            let text = format!("shard {} is not the home shard of topic {name}", location.place.shard);
             return Err(Refusal::new(Reason::WrongShard, text));
         }
         let mut answer = Answer::Done;
         for (index, op) in (0..).zip(request.operations(self.create_topics)?) {
             if let Op::Cancel { topic, offset } = &op {
-                self.check_backfills_passed(at, topic, *offset).await?;
+                self.check_backfills_passed(location, topic, *offset).await?;
             }
             let origin = match request.number() {
                 None => Origin::Leader,
                 Some(v1::RequestId { session, sequence }) => Origin::Session {
-                    session: session::from_client(at.group, session)?,
+                    session: session::from_client(location.group, session)?,
                     sequence: sequence.saturating_add(index),
                 },
             };
             answer = self
                 .gateway
-                .call_with_origin(at.group, Envelope { origin, op }, self.gateway.deadline())
+                .call_with_origin(location.group, Envelope { origin, op }, self.gateway.deadline())
                 .await?;
         }
         Q::response(&answer)
@@ -101,32 +103,33 @@ impl AdminService {
         topic: &str,
     ) -> Result<Option<bool>, Refusal> {
         let home = namespace.by_number(namespace.shards().home_shard(topic))?.group;
-        let found =
+        let response =
             self.gateway.query(home, Target::Topic(topic.to_owned()), self.gateway.deadline()).await?;
-        Ok(found.spread)
+        Ok(response.spread)
     }
 
     /// Refuses to delete a topic while it is in use on any shard.
     async fn check_unused(&self, namespace: &NamespaceShards, topic: &str) -> Result<(), Refusal> {
         let deadline = self.gateway.deadline();
-        let queries =
-            namespace.all().map(|at| self.gateway.query(at.group, Target::Topic(topic.to_owned()), deadline));
-        match try_join_all(queries).await?.into_iter().find_map(|found| found.in_use_reason) {
+        let queries = namespace
+            .all()
+            .map(|location| self.gateway.query(location.group, Target::Topic(topic.to_owned()), deadline));
+        match try_join_all(queries).await?.into_iter().find_map(|response| response.in_use_reason) {
             Some(text) => Err(Refusal::new(Reason::TopicInUse, text)),
             None => Ok(()),
         }
     }
 
-    /// Refuses to cancel a message that a subscription's backfill has not reached yet, because that subscription would
-    /// still receive the message later.
+    /// Refuses to cancel a message that a subscription's backfill (the routing of older messages to a new binding) has
+    /// not reached yet, because that subscription would still receive the message later.
     async fn check_backfills_passed(
         &self,
-        at: ShardLocation,
+        location: ShardLocation,
         topic: &TopicName,
         offset: u64,
     ) -> Result<(), Refusal> {
-        let about = Target::Message(StoredMessage { topic: topic.to_string(), offset });
-        match self.gateway.query(at.group, about, self.gateway.deadline()).await?.not_ready_reason {
+        let target = Target::Message(StoredMessage { topic: topic.to_string(), offset });
+        match self.gateway.query(location.group, target, self.gateway.deadline()).await?.not_ready_reason {
             Some(text) => Err(Refusal::new(Reason::NotReady, text)),
             None => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! Converts the views of the state machine to the messages of `quorate.v1.Admin`.
+//! Converts views (read-only descriptions that the state machine returns) to the messages of `quorate.v1.Admin`.
 
 use crate::data::gateway::ShardLocation;
 use crate::rpc::session;
@@ -16,16 +16,16 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(crate) fn producer_to_proto(at: ShardLocation, producer: &ProducerView) -> v1::Producer {
+pub(crate) fn producer_to_proto(location: ShardLocation, producer: &ProducerView) -> v1::Producer {
     v1::Producer {
         name: producer.name.to_string(),
         epoch: producer.epoch,
         last_sequence: producer.last_sequence,
         last_seen_ms: producer.last_active.get(),
         timeout_ms: millis(producer.timeout),
-        session: session::for_client(at.group, producer.session),
-        group: at.group.get(),
-        shard: at.place.shard,
+        session: session::for_client(location.group, producer.session),
+        group: location.group.get(),
+        shard: location.place.shard,
     }
 }
 
@@ -41,13 +41,13 @@ pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
     }
 }
 
-fn header_match_to_proto(wanted: &HeaderMatch) -> v1::HeaderMatch {
-    let rule = match wanted.rule() {
+fn header_match_to_proto(header_match: &HeaderMatch) -> v1::HeaderMatch {
+    let rule = match header_match.rule() {
         MatchRule::All => v1::MatchRule::All,
         MatchRule::Any => v1::MatchRule::Any,
     };
     let header = |(name, value): (&str, &Bytes)| v1::Header { name: name.to_owned(), value: value.clone() };
-    v1::HeaderMatch { rule: rule.into(), headers: wanted.pairs().map(header).collect() }
+    v1::HeaderMatch { rule: rule.into(), headers: header_match.pairs().map(header).collect() }
 }
 
 fn dead_letter_limits_to_proto(limits: &DeadLetterLimits) -> v1::DeadLetterLimits {
@@ -95,8 +95,13 @@ pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::S
     }
 }
 
-fn backfill_to_proto(shard: u32, at: &BackfillView) -> v1::Backfill {
-    v1::Backfill { topic: at.topic.to_string(), offset: at.offset, next_offset: at.next_offset, shard }
+fn backfill_to_proto(shard: u32, backfill: &BackfillView) -> v1::Backfill {
+    v1::Backfill {
+        topic: backfill.topic.to_string(),
+        offset: backfill.offset,
+        next_offset: backfill.next_offset,
+        shard,
+    }
 }
 
 fn kind_to_proto(kind: SubscriptionKind) -> v1::SubscriptionKind {
@@ -172,11 +177,11 @@ pub(crate) fn topic_details(group: GroupId, topic: &TopicView) -> v1::DescribeTo
 
 /// Describes a subscription and its bindings, consumers and marks on one shard.
 pub(crate) fn subscription_details(
-    at: ShardLocation,
+    location: ShardLocation,
     view: &SubscriptionView,
     consumers: &[ConsumerView],
 ) -> v1::DescribeSubscriptionResponse {
-    let shard = at.place.shard;
+    let shard = location.place.shard;
     let mut bindings: Vec<&BindingView> = view.bindings.iter().collect();
     bindings.sort_by_key(|binding| (&binding.topic, &binding.selector));
     let mark = |mark: &MarkView| {
@@ -188,10 +193,10 @@ pub(crate) fn subscription_details(
         v1::Mark { name: mark.name.to_string(), at_ms: mark.at.get(), topics: topics.collect() }
     };
     v1::DescribeSubscriptionResponse {
-        subscription: Some(subscription_to_proto(at.group, view)),
+        subscription: Some(subscription_to_proto(location.group, view)),
         bindings: bindings.into_iter().map(binding_to_proto).collect(),
         consumers: consumers.iter().map(|consumer| consumer_to_proto(shard, view, consumer)).collect(),
-        backfills: view.backfills.iter().map(|at| backfill_to_proto(shard, at)).collect(),
+        backfills: view.backfills.iter().map(|backfill| backfill_to_proto(shard, backfill)).collect(),
         marks: view.marks.iter().map(mark).collect(),
     }
 }

@@ -32,25 +32,29 @@ pub(crate) fn pages<T>(
 ) -> (Vec<Vec<T>>, bool) {
     let is_truncated = pages.iter().any(|(_, more)| *more);
     // A shard with a truncated page may have any name after its last one, so leave those names for the next page.
-    let known = pages.iter().filter(|(_, more)| *more).filter_map(|(page, _)| page.last().map(&name)).min();
-    let mut named: BTreeMap<String, Vec<T>> = BTreeMap::new();
+    let last_safe_name =
+        pages.iter().filter(|(_, more)| *more).filter_map(|(page, _)| page.last().map(&name)).min();
+    let mut items_by_name: BTreeMap<String, Vec<T>> = BTreeMap::new();
     for item in pages.into_iter().flat_map(|(page, _)| page) {
-        named.entry(name(&item)).or_default().push(item);
+        items_by_name.entry(name(&item)).or_default().push(item);
     }
     let limit = if limit == 0 { usize::MAX } else { limit as usize };
-    let count = named.len();
-    let first =
-        named.into_iter().take(limit).take_while(|(name, _)| known.as_ref().is_none_or(|k| name <= k));
-    let first: Vec<Vec<T>> = first.map(|(_, items)| items).collect();
-    let more = is_truncated || first.len() < count;
-    (first, more)
+    let count = items_by_name.len();
+    let merged = items_by_name
+        .into_iter()
+        .take(limit)
+        .take_while(|(name, _)| last_safe_name.as_ref().is_none_or(|k| name <= k));
+    let merged: Vec<Vec<T>> = merged.map(|(_, items)| items).collect();
+    let more = is_truncated || merged.len() < count;
+    (merged, more)
 }
 
-/// Merges the shards' descriptions of a topic. Offsets and counters are summed. The other fields are taken from the home
-/// shard.
+/// Merges the shards' descriptions of a topic. If the topic is spread over all shards, its offsets and counters are
+/// summed. The other fields are taken from the topic's home shard, which is derived from its name.
 pub(crate) fn topic(mut parts: Vec<(ShardLocation, v1::Topic)>) -> v1::Topic {
-    parts.sort_by_key(|(at, topic)| (!at.place.is_home_of(&topic.name), at.place.shard));
-    let mut shards: Vec<v1::TopicShard> = parts.iter().map(|(at, topic)| topic_shard(*at, topic)).collect();
+    parts.sort_by_key(|(location, topic)| (!location.place.is_home_of(&topic.name), location.place.shard));
+    let mut shards: Vec<v1::TopicShard> =
+        parts.iter().map(|(location, topic)| topic_shard(*location, topic)).collect();
     shards.sort_by_key(|part| part.shard);
     let mut parts = parts.into_iter().map(|(_, topic)| topic);
     let Some(mut merged) = parts.next() else { return v1::Topic::default() };
@@ -64,15 +68,18 @@ pub(crate) fn topic(mut parts: Vec<(ShardLocation, v1::Topic)>) -> v1::Topic {
         merged.bytes += part.bytes;
         merged.unrouted += part.unrouted;
         merged.dead_letters += part.dead_letters;
+        merged.message_ids += part.message_ids;
+        merged.keys += part.keys;
+        merged.live_bytes += part.live_bytes;
     }
     merged.shards = shards;
     merged
 }
 
-fn topic_shard(at: ShardLocation, topic: &v1::Topic) -> v1::TopicShard {
+fn topic_shard(location: ShardLocation, topic: &v1::Topic) -> v1::TopicShard {
     v1::TopicShard {
-        shard: at.place.shard,
-        group: at.group.get(),
+        shard: location.place.shard,
+        group: location.group.get(),
         first_offset: topic.first_offset,
         next_offset: topic.next_offset,
         messages: topic.messages,
@@ -89,9 +96,11 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
     let mut merged = v1::Subscription::default();
     let (mut counters, mut dead_letters) =
         (v1::SubscriptionCounters::default(), v1::DeadLetterStats::default());
-    for (at, part) in parts {
+    for (location, part) in parts {
         let shard_counters = part.counters.unwrap_or_default();
-        add(&mut counters, &shard_counters);
+        add_counters(&mut counters, &shard_counters);
+        merged.backlog_bytes =
+            merged.backlog_bytes.into_iter().chain(part.backlog_bytes).reduce(u64::saturating_add);
         merged.consumers = merged.consumers.max(part.consumers);
         merged.oldest_stored_ms = merged.oldest_stored_ms.into_iter().chain(part.oldest_stored_ms).min();
         let dead = part.dead_letters.unwrap_or_default();
@@ -100,7 +109,7 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
         dead_letters.oldest_expires_at_ms =
             dead_letters.oldest_expires_at_ms.into_iter().chain(dead.oldest_expires_at_ms).min();
         merged.shards.push(v1::SubscriptionShard {
-            shard: at.place.shard,
+            shard: location.place.shard,
             group: part.group,
             consumers: part.consumers,
             counters: Some(shard_counters),
@@ -117,7 +126,7 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
 }
 
 /// Adds all counters. The pattern names every field, so that a new counter does not compile until it is added here.
-fn add(sum: &mut v1::SubscriptionCounters, part: &v1::SubscriptionCounters) {
+fn add_counters(sum: &mut v1::SubscriptionCounters, part: &v1::SubscriptionCounters) {
     let v1::SubscriptionCounters {
         routed,
         ready,
@@ -151,8 +160,8 @@ pub(crate) fn subscription_details(
     let mut merged = v1::DescribeSubscriptionResponse::default();
     let mut subscriptions = Vec::new();
     let mut marks: BTreeMap<String, v1::Mark> = BTreeMap::new();
-    for (at, part) in parts {
-        subscriptions.push((at, part.subscription.unwrap_or_default()));
+    for (location, part) in parts {
+        subscriptions.push((location, part.subscription.unwrap_or_default()));
         for binding in part.bindings {
             if !merged.bindings.contains(&binding) {
                 merged.bindings.push(binding);
@@ -162,7 +171,7 @@ pub(crate) fn subscription_details(
         merged.backfills.extend(part.backfills);
         for mark in part.marks {
             match marks.get_mut(&mark.name) {
-                Some(known) => known.topics.extend(mark.topics),
+                Some(merged_mark) => merged_mark.topics.extend(mark.topics),
                 None => drop(marks.insert(mark.name.clone(), mark)),
             }
         }
@@ -178,7 +187,7 @@ mod tests {
     use super::*;
     use quorate_types::{GroupId, ShardPlace, Shards};
 
-    fn at(shard: u32) -> ShardLocation {
+    fn location(shard: u32) -> ShardLocation {
         let place = ShardPlace { shard, shards: Shards::new(3).unwrap() };
         ShardLocation { group: GroupId::new(u64::from(shard) + 10), place }
     }
@@ -204,11 +213,15 @@ mod tests {
             next_offset: 10 * messages,
             ..Default::default()
         };
-        let merged = topic(vec![(at(2), part(1, true)), (at(0), part(2, true)), (at(1), part(4, true))]);
+        let merged = topic(vec![
+            (location(2), part(1, true)),
+            (location(0), part(2, true)),
+            (location(1), part(4, true)),
+        ]);
         assert_eq!((merged.messages, merged.next_offset), (7, 70));
         let shards: Vec<_> = merged.shards.iter().map(|s| (s.shard, s.group, s.messages)).collect();
         assert_eq!(shards, [(0, 10, 2), (1, 11, 4), (2, 12, 1)]);
-        assert_eq!(topic(vec![(at(2), part(1, false))]), part(1, false));
+        assert_eq!(topic(vec![(location(2), part(1, false))]), part(1, false));
     }
 
     #[test]
@@ -226,12 +239,27 @@ mod tests {
             oldest_stored_ms: stored,
             ..Default::default()
         };
-        let merged = subscription(vec![(at(0), part(5, 2, 1, Some(9))), (at(1), part(7, 7, 2, None))]);
+        let merged =
+            subscription(vec![(location(0), part(5, 2, 1, Some(9))), (location(1), part(7, 7, 2, None))]);
         let counters = merged.counters.unwrap();
         assert_eq!((counters.routed, counters.ready, counters.acked), (12, 3, 9));
         assert_eq!((merged.consumers, merged.oldest_stored_ms, merged.oldest_unsettled), (2, Some(9), None));
         assert_eq!(merged.shards.iter().map(|s| s.oldest_unsettled).collect::<Vec<_>>(), [Some(3); 2]);
-        assert_eq!(subscription(vec![(at(0), part(5, 2, 1, None))]), part(5, 2, 1, None));
+        assert_eq!(subscription(vec![(location(0), part(5, 2, 1, None))]), part(5, 2, 1, None));
+    }
+
+    #[test]
+    fn sizes_are_summed_over_shards() {
+        let config = Some(v1::TopicConfig { spread_by_key: true, ..Default::default() });
+        let part = v1::Topic { config, message_ids: 1, keys: 2, live_bytes: 3, ..Default::default() };
+        let merged = topic(vec![(location(0), part.clone()), (location(1), part)]);
+        assert_eq!((merged.message_ids, merged.keys, merged.live_bytes), (2, 4, 6));
+
+        let backlog_bytes = |backlog_bytes| {
+            let part = v1::Subscription { backlog_bytes, ..Default::default() };
+            subscription(vec![(location(0), part.clone()), (location(1), part)]).backlog_bytes
+        };
+        assert_eq!((backlog_bytes(Some(5)), backlog_bytes(None)), (Some(10), None));
     }
 
     #[test]
@@ -249,7 +277,7 @@ mod tests {
             let bindings = topics.iter().map(|topic| binding(topic)).collect();
             let marks = vec![mark(shard)];
             (
-                at(shard),
+                location(shard),
                 v1::DescribeSubscriptionResponse { subscription, bindings, marks, ..Default::default() },
             )
         };

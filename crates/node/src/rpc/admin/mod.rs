@@ -14,7 +14,7 @@ use quorate_types::{Reason, Refusal};
 use quorate_wire::v1::{self, admin_server::Admin};
 use tonic::{Request, Response, Status};
 
-/// Implements `quorate.v1.Admin`. Sends every change through the gateway to the leaders of the affected shards.
+/// Implements `quorate.v1.Admin`. Sends every change through the [`Gateway`] to the leaders of the affected shards.
 #[derive(Clone)]
 pub(crate) struct AdminService {
     gateway: Gateway,

@@ -17,35 +17,35 @@ use tokio::time::Instant;
 impl AdminService {
     pub(crate) async fn fetch_namespace(
         &self,
-        r: &v1::DescribeNamespaceRequest,
+        request: &v1::DescribeNamespaceRequest,
     ) -> Result<v1::DescribeNamespaceResponse, Refusal> {
-        let found = self.gateway.namespace(&r.namespace).await?;
-        let namespace = Some(namespace_to_proto(found.name.as_str(), found.id, &found.groups));
+        let view = self.gateway.namespace(&request.namespace).await?;
+        let namespace = Some(namespace_to_proto(view.name.as_str(), view.id, &view.groups));
         Ok(v1::DescribeNamespaceResponse { namespace })
     }
 
     pub(crate) async fn fetch_namespaces(
         &self,
-        r: &v1::ListNamespacesRequest,
+        request: &v1::ListNamespacesRequest,
     ) -> Result<v1::ListNamespacesResponse, Refusal> {
         let group = self.gateway.current_replica(GroupId::SYSTEM, self.gateway.deadline()).await?;
-        let message = |system: &System, n: &NamespaceView| v1::Namespace {
+        let to_proto = |system: &System, n: &NamespaceView| v1::Namespace {
             restoring: system.is_restoring(n.id),
             ..namespace_to_proto(n.name.as_str(), n.id, &n.groups)
         };
-        let all = |s: &System| s.namespaces().iter().map(|n| message(s, n)).collect::<Vec<_>>();
-        let messages = group.read(|machine| machine.system().map(all).unwrap_or_default());
-        let (namespaces, has_more) = page(messages.into_iter(), |n| &n.name, &r.after, r.limit);
+        let list_all = |s: &System| s.namespaces().iter().map(|n| to_proto(s, n)).collect::<Vec<_>>();
+        let messages = group.read(|machine| machine.system().map(list_all).unwrap_or_default());
+        let (namespaces, has_more) = page(messages.into_iter(), |n| &n.name, &request.after, request.limit);
         Ok(v1::ListNamespacesResponse { namespaces, has_more })
     }
 
     /// Creates a namespace in group 0, then opens its shards.
     pub(crate) async fn create_and_open_namespace(
         &self,
-        r: &v1::CreateNamespaceRequest,
+        request: &v1::CreateNamespaceRequest,
     ) -> Result<v1::CreateNamespaceResponse, Refusal> {
-        let namespace = wire::namespace(&r.namespace)?;
-        let op = Op::CreateNamespace { namespace: namespace.clone(), shards: r.shards.max(1) };
+        let namespace = wire::namespace(&request.namespace)?;
+        let op = Op::CreateNamespace { namespace: namespace.clone(), shards: request.shards.max(1) };
         let deadline = self.gateway.deadline();
         loop {
             let answer = self.gateway.call(GroupId::SYSTEM, op.clone(), deadline).await?;
@@ -72,16 +72,16 @@ impl AdminService {
     /// it.
     pub(crate) async fn close_and_delete_namespace(
         &self,
-        r: &v1::DeleteNamespaceRequest,
+        request: &v1::DeleteNamespaceRequest,
     ) -> Result<v1::DeleteNamespaceResponse, Refusal> {
-        let namespace = wire::namespace(&r.namespace)?;
+        let namespace = wire::namespace(&request.namespace)?;
         if namespace.as_str() == NamespaceName::DEFAULT {
             return Err(OpError::DefaultNamespace.into());
         }
         let deadline = self.gateway.deadline();
-        let (view, restoring) = self.gateway.namespace_including_restoring(&r.namespace).await?;
+        let (view, is_restoring) = self.gateway.namespace_including_restoring(&request.namespace).await?;
         let NamespaceView { id, revision, .. } = view;
-        if restoring {
+        if is_restoring {
             // The shards need not be closed, because only the restore can write to them.
             let op = Op::RestoreNamespace(Box::new(NamespaceRestore::Abort { id }));
             self.gateway.call(GroupId::SYSTEM, op, deadline).await?;

@@ -9,7 +9,7 @@ use quorate_machine::{Answer, ConfigureMode, DeadLetterRange, Deletion, Op};
 use quorate_types::Refusal;
 use quorate_wire::{self as wire, ChangeRequest, v1};
 
-/// A change request that this node can carry out.
+/// An admin request that can be translated into operations on a shard.
 pub(crate) trait ShardChange: ChangeRequest {
     /// The operations that make the change on one shard, in order: one for each sequence number of the request.
     ///
@@ -85,13 +85,14 @@ impl ShardChange for v1::CreateSubscriptionRequest {
         let mut operations = vec![create];
         for (index, binding) in self.bindings.iter().enumerate() {
             let has_same_topic = |other: &&v1::Binding| other.topic == binding.topic;
-            let (before, rest) = self.bindings.split_at(index);
-            // Only the first bind of a topic can start in the past, so it includes the selectors of the topic's other
-            // bindings.
-            let bindings: Vec<&v1::Binding> = match before.iter().any(|other| has_same_topic(&other)) {
-                true => vec![binding],
-                false => rest.iter().filter(has_same_topic).collect(),
-            };
+            let (earlier_bindings, rest) = self.bindings.split_at(index);
+            // Only the first bind of a topic can start at older messages, so it includes the selectors (subject filter
+            // and header conditions) of the topic's other bindings.
+            let bindings: Vec<&v1::Binding> =
+                match earlier_bindings.iter().any(|other| has_same_topic(&other)) {
+                    true => vec![binding],
+                    false => rest.iter().filter(has_same_topic).collect(),
+                };
             operations.push(bind(&binding.topic, &self.subscription, &bindings, self.start, create_topics)?);
         }
         Ok(operations)
@@ -127,7 +128,8 @@ impl ShardChange for v1::SeekSubscriptionRequest {
 
 impl ShardChange for v1::RedriveDeadLettersRequest {
     fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, ranges) = (wire::subscription(&self.subscription)?, dead_letters(&self.ranges));
+        let (subscription, ranges) =
+            (wire::subscription(&self.subscription)?, dead_letter_ranges(&self.ranges));
         Ok(vec![match self.to_origin {
             false => Op::Redrive { subscription, numbers: ranges },
             true => Op::RedriveToOrigin { subscription, positions: ranges },
@@ -142,7 +144,8 @@ impl ShardChange for v1::RedriveDeadLettersRequest {
 
 impl ShardChange for v1::DiscardDeadLettersRequest {
     fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, ranges) = (wire::subscription(&self.subscription)?, dead_letters(&self.ranges));
+        let (subscription, ranges) =
+            (wire::subscription(&self.subscription)?, dead_letter_ranges(&self.ranges));
         Ok(vec![Op::Discard { subscription, numbers: ranges }])
     }
 
@@ -235,7 +238,8 @@ fn bind(
     })
 }
 
-fn dead_letters(ranges: &[v1::DeadLetterRange]) -> Vec<DeadLetterRange> {
+/// Converts the ranges of dead letters in a request. No ranges means all dead letters.
+fn dead_letter_ranges(ranges: &[v1::DeadLetterRange]) -> Vec<DeadLetterRange> {
     if ranges.is_empty() {
         return vec![DeadLetterRange::ALL];
     }
@@ -245,8 +249,9 @@ fn dead_letters(ranges: &[v1::DeadLetterRange]) -> Vec<DeadLetterRange> {
 fn dead_letter_result(answer: &Answer) -> Result<(u64, Option<v1::DeadLetterRange>), Refusal> {
     match *answer {
         Answer::DeadLetters { messages, remaining } => {
-            let left = remaining.map(|range| v1::DeadLetterRange { first: range.first, last: range.last });
-            Ok((messages, left))
+            let remaining_range =
+                remaining.map(|range| v1::DeadLetterRange { first: range.first, last: range.last });
+            Ok((messages, remaining_range))
         }
         _ => Err(unexpected_answer(answer)),
     }

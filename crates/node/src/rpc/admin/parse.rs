@@ -32,18 +32,18 @@ pub(crate) fn parse_topic_config(config: Option<v1::TopicConfig>) -> Result<Topi
 /// # Errors
 /// `INVALID_ARGUMENT` if the filter or the header conditions are invalid.
 pub(crate) fn parse_selector(binding: &v1::Binding) -> Result<Selector, Refusal> {
-    let headers = |wanted: &v1::HeaderMatch| {
-        let rule = match v1::MatchRule::try_from(wanted.rule) {
+    let headers = |header_match: &v1::HeaderMatch| {
+        let rule = match v1::MatchRule::try_from(header_match.rule) {
             Ok(v1::MatchRule::Unspecified | v1::MatchRule::All) => MatchRule::All,
             Ok(v1::MatchRule::Any) => MatchRule::Any,
             Err(_) => {
                 return Err(Refusal::invalid(format!(
                     "unknown header match rule {}: choose all or any",
-                    wanted.rule
+                    header_match.rule
                 )));
             }
         };
-        let pairs = wanted.headers.iter().map(|header| (header.name.clone(), header.value.clone()));
+        let pairs = header_match.headers.iter().map(|header| (header.name.clone(), header.value.clone()));
         HeaderMatch::new(rule, pairs).map_err(Refusal::invalid)
     };
     Ok(Selector {
@@ -214,8 +214,9 @@ mod tests {
     fn binding_selector_round_trips() {
         let filter = wire::filter("a.*").unwrap();
         let pairs = [("k".to_owned(), Bytes::from_static(&[0, 255])), ("j".to_owned(), Bytes::new())];
-        let wanted = [MatchRule::All, MatchRule::Any].map(|rule| HeaderMatch::new(rule, pairs.clone()).ok());
-        for headers in [None].into_iter().chain(wanted) {
+        let header_match =
+            [MatchRule::All, MatchRule::Any].map(|rule| HeaderMatch::new(rule, pairs.clone()).ok());
+        for headers in [None].into_iter().chain(header_match) {
             let selector = Selector { filter: filter.clone(), headers };
             let view = BindingView {
                 topic: wire::topic("t").unwrap(),

@@ -14,20 +14,24 @@ type Field<S> = (&'static str, bool, Option<S>);
 /// `INVALID_ARGUMENT` if a field does not exist, cannot be changed or has an invalid value.
 pub(super) fn topic_settings(request: &v1::ConfigureTopicRequest) -> Result<Vec<TopicSetting>, Refusal> {
     use TopicSetting as S;
-    let (given, new) =
+    let (proto, parsed) =
         (request.config.clone().unwrap_or_default(), parse_topic_config(request.config.clone())?);
     let fields = vec![
-        ("retention_ms", given.retention_ms.is_some(), Some(S::RetentionAge(new.retention_age))),
-        ("retention_bytes", given.retention_bytes.is_some(), Some(S::RetentionBytes(new.retention_bytes))),
-        ("ttl_ms", given.ttl_ms.is_some(), Some(S::Ttl(new.ttl))),
-        ("alternate_topic", !given.alternate_topic.is_empty(), Some(S::AlternateTopic(new.alternate_topic))),
-        ("compacted", given.compacted, Some(S::Compacted(new.compacted))),
+        ("retention_ms", proto.retention_ms.is_some(), Some(S::RetentionAge(parsed.retention_age))),
+        ("retention_bytes", proto.retention_bytes.is_some(), Some(S::RetentionBytes(parsed.retention_bytes))),
+        ("ttl_ms", proto.ttl_ms.is_some(), Some(S::Ttl(parsed.ttl))),
+        (
+            "alternate_topic",
+            !proto.alternate_topic.is_empty(),
+            Some(S::AlternateTopic(parsed.alternate_topic)),
+        ),
+        ("compacted", proto.compacted, Some(S::Compacted(parsed.compacted))),
         (
             "message_id_window_ms",
-            given.message_id_window_ms.is_some(),
-            Some(S::MessageIdWindow(new.message_id_window)),
+            proto.message_id_window_ms.is_some(),
+            Some(S::MessageIdWindow(parsed.message_id_window)),
         ),
-        ("spread_by_key", given.spread_by_key, None),
+        ("spread_by_key", proto.spread_by_key, None),
     ];
     select(fields, request.update_mask.as_ref())
 }
@@ -40,56 +44,61 @@ pub(super) fn subscription_settings(
     request: &v1::ConfigureSubscriptionRequest,
 ) -> Result<Vec<SubscriptionSetting>, Refusal> {
     use SubscriptionSetting as S;
-    let (given, new) =
+    let (proto, parsed) =
         (request.config.clone().unwrap_or_default(), parse_subscription_config(request.config.clone())?);
-    let (dead, backlog) = (given.dead_letters.unwrap_or_default(), given.backlog.unwrap_or_default());
+    let (dead, backlog) = (proto.dead_letters.unwrap_or_default(), proto.backlog.unwrap_or_default());
     let fields = vec![
-        ("lease_timeout_ms", given.lease_timeout_ms > 0, Some(S::LeaseTimeout(new.lease_timeout))),
-        ("max_attempts", given.max_attempts.is_some(), Some(S::MaxAttempts(new.max_attempts))),
-        ("backoff", given.backoff.is_some(), Some(S::Backoff(new.backoff))),
+        ("lease_timeout_ms", proto.lease_timeout_ms > 0, Some(S::LeaseTimeout(parsed.lease_timeout))),
+        ("max_attempts", proto.max_attempts.is_some(), Some(S::MaxAttempts(parsed.max_attempts))),
+        ("backoff", proto.backoff.is_some(), Some(S::Backoff(parsed.backoff))),
         (
             "dead_letter_topic",
-            !given.dead_letter_topic.is_empty(),
-            Some(S::DeadLetterTopic(new.dead_letter_topic)),
+            !proto.dead_letter_topic.is_empty(),
+            Some(S::DeadLetterTopic(parsed.dead_letter_topic)),
         ),
         (
             "dead_letter_expired",
-            given.dead_letter_expired,
-            Some(S::DeadLetterExpired(new.dead_letter_expired)),
+            proto.dead_letter_expired,
+            Some(S::DeadLetterExpired(parsed.dead_letter_expired)),
         ),
-        ("dead_letters.age_ms", dead.age_ms.is_some(), Some(S::DeadLetterAge(new.dead_letters.age))),
+        ("dead_letters.age_ms", dead.age_ms.is_some(), Some(S::DeadLetterAge(parsed.dead_letters.age))),
         (
             "dead_letters.messages_max",
             dead.messages_max.is_some(),
-            Some(S::DeadLetterMessagesMax(new.dead_letters.messages_max)),
+            Some(S::DeadLetterMessagesMax(parsed.dead_letters.messages_max)),
         ),
         (
             "dead_letters.bytes_max",
             dead.bytes_max.is_some(),
-            Some(S::DeadLetterBytesMax(new.dead_letters.bytes_max)),
+            Some(S::DeadLetterBytesMax(parsed.dead_letters.bytes_max)),
         ),
         (
             "backlog.messages_max",
             backlog.messages_max.is_some(),
-            Some(S::BacklogMessagesMax(new.backlog.messages_max)),
+            Some(S::BacklogMessagesMax(parsed.backlog.messages_max)),
         ),
-        ("backlog.bytes_max", backlog.bytes_max.is_some(), Some(S::BacklogBytesMax(new.backlog.bytes_max))),
-        ("backlog.when_full", backlog.when_full != 0, Some(S::WhenFull(new.backlog.when_full))),
-        ("priorities", given.priorities, None),
-        ("kind", given.kind != 0, None),
+        (
+            "backlog.bytes_max",
+            backlog.bytes_max.is_some(),
+            Some(S::BacklogBytesMax(parsed.backlog.bytes_max)),
+        ),
+        ("backlog.when_full", backlog.when_full != 0, Some(S::WhenFull(parsed.backlog.when_full))),
+        ("priorities", proto.priorities, None),
+        ("kind", proto.kind != 0, None),
     ];
     select(fields, request.update_mask.as_ref())
 }
 
+/// The values of the fields that the mask names, or of all fields that are set if the mask is empty.
 fn select<S>(fields: Vec<Field<S>>, mask: Option<&v1::FieldMask>) -> Result<Vec<S>, Refusal> {
     let paths = mask.map_or(&[][..], |mask| &mask.paths);
     let covers = |path: &str, field: &str| field == path || field.split('.').next() == Some(path);
     if let Some(unknown) = paths.iter().find(|path| !fields.iter().any(|(field, ..)| covers(path, field))) {
-        let known: Vec<&str> =
+        let setting_names: Vec<&str> =
             fields.iter().filter(|(.., value)| value.is_some()).map(|(field, ..)| *field).collect();
         return Err(Refusal::invalid(format!(
             "the update mask names the unknown setting \"{unknown:.64}\": choose from {}",
-            known.join(", ")
+            setting_names.join(", ")
         )));
     }
     let is_selected = |(field, is_set, _): &Field<S>| match paths {

@@ -1,14 +1,14 @@
 //! `quorate.v1.Backup`: streams the backup of a shard to a client. Restoring is in [`crate::rpc::backup::restore`].
 //!
-//! A backup is a sequence of *parts*: a head, rows of state, log entries with their payloads, the remaining rows, and
-//! an end part with a hash of the content.
+//! A backup is a sequence of *parts*: a header, rows of state, log entries with their payloads, the remaining rows, and
+//! a trailer with a hash of the content.
 
 pub(super) mod parts;
 mod restore;
 
 use crate::data::delivery::lost_message;
 use crate::data::gateway::Gateway;
-use crate::rpc::backup::parts::{end_part, entries_parts, head_part, rows_parts};
+use crate::rpc::backup::parts::{entries_parts, header_part, rows_parts, trailer_part};
 use futures::stream::BoxStream;
 use quorate_consensus::{FrozenState, Group};
 use quorate_machine::{ShardBackup, SourceEntry, entry};
@@ -35,18 +35,18 @@ impl BackupService {
     }
 
     async fn begin(&self, request: v1::ExportShardRequest) -> Result<BackupStream, Refusal> {
-        let at = self.gateway.shard(&request.namespace, Some(request.shard)).await?;
-        let running = self.gateway.serving_group(at.group)?;
+        let location = self.gateway.shard(&request.namespace, Some(request.shard)).await?;
+        let local_group = self.gateway.serving_group(location.group)?;
         if !request.from_replica {
-            self.gateway.current_replica(at.group, self.gateway.deadline()).await?;
+            self.gateway.current_replica(location.group, self.gateway.deadline()).await?;
         }
-        let frozen = running.group.freeze().await.map_err(storage_failed)?;
+        let frozen = local_group.group.freeze().await.map_err(storage_failed)?;
         let machine = frozen.machine().map_err(storage_failed)?;
-        let copy = machine.into_backup().ok_or_else(|| {
+        let shard_backup = machine.into_backup().ok_or_else(|| {
             Refusal::new(Reason::NotReady, "the shard is not open yet, or is being restored: try again")
         })?;
-        tracing::info!(group = %at.group, at = %copy.at, content = %copy.hash, "started a backup");
-        Ok(BackupStream::new(self.gateway.clone(), running.group, frozen, copy))
+        tracing::info!(group = %location.group, at = %shard_backup.log_id, content = %shard_backup.hash, "started a backup");
+        Ok(BackupStream::new(self.gateway.clone(), local_group.group, frozen, shard_backup))
     }
 }
 
@@ -63,12 +63,12 @@ struct BackupStream {
 }
 
 impl BackupStream {
-    fn new(gateway: Gateway, group: Group, frozen: FrozenState, copy: ShardBackup) -> Self {
-        let mut parts = VecDeque::from([head_part(&copy)]);
-        parts.extend(rows_parts(copy.rows));
-        let mut trailing_parts: VecDeque<Part> = rows_parts(copy.trailing_rows).collect();
-        trailing_parts.push_back(end_part(copy.hash));
-        Self { gateway, group, _frozen: frozen, parts, entries: copy.entries.into(), trailing_parts }
+    fn new(gateway: Gateway, group: Group, frozen: FrozenState, shard_backup: ShardBackup) -> Self {
+        let mut parts = VecDeque::from([header_part(&shard_backup)]);
+        parts.extend(rows_parts(shard_backup.rows));
+        let mut trailing_parts: VecDeque<Part> = rows_parts(shard_backup.trailing_rows).collect();
+        trailing_parts.push_back(trailer_part(shard_backup.hash));
+        Self { gateway, group, _frozen: frozen, parts, entries: shard_backup.entries.into(), trailing_parts }
     }
 
     /// Returns the next part, or `None` when the backup is complete.
@@ -95,14 +95,14 @@ impl BackupStream {
             let Some(source) = self.entries.pop_front() else { break };
             let index = source.index();
             let read = self.group.entry(index).await.map_err(storage_failed)?;
-            // The replica installed a snapshot since the backup began, or the backup outlasted the retention of its
-            // blocks.
-            let gone = || {
+            // The replica installed a snapshot since the backup began, or the backup took longer than the payloads are
+            // retained.
+            let payloads_missing = || {
                 let text =
                     format!("the payloads of entry {index} are no longer on this node: restart the backup");
                 Refusal::new(Reason::Unavailable, text)
             };
-            let payloads = read.and_then(|bytes| entry::block_of(&bytes)).ok_or_else(gone)?;
+            let payloads = read.and_then(|bytes| entry::block_of(&bytes)).ok_or_else(payloads_missing)?;
             let parts = if quorate_machine::block::is_lost(&payloads) {
                 source.extract_lost(&lost_message())
             } else {

@@ -16,14 +16,14 @@ const PART_BYTES: usize = 1 << 20;
 /// entry must be bounded.
 const PART_ROWS: usize = 1_000;
 
-pub(crate) fn head_part(copy: &ShardBackup) -> Part {
-    let head = &copy.head;
+pub(crate) fn header_part(backup: &ShardBackup) -> Part {
+    let head = &backup.header;
     Part::Header(v1::BackupHeader {
         shard: head.place.shard,
         shards: head.place.shards.count(),
         now_ms: head.now.get(),
-        term: copy.at.term,
-        index: copy.at.index,
+        term: backup.log_id.term,
+        index: backup.log_id.index,
         last_topic: head.last_topic,
         last_subscription: head.last_subscription,
         last_binding: head.last_binding,
@@ -31,7 +31,7 @@ pub(crate) fn head_part(copy: &ShardBackup) -> Part {
     })
 }
 
-pub(crate) fn end_part(hash: ContentHash) -> Part {
+pub(crate) fn trailer_part(hash: ContentHash) -> Part {
     Part::Trailer(v1::BackupTrailer { content_hash: hash_to_proto(hash) })
 }
 
@@ -41,41 +41,42 @@ pub(crate) fn hash_to_proto(hash: ContentHash) -> Bytes {
 
 pub(crate) fn rows_parts(rows: Vec<EncodedRow>) -> impl Iterator<Item = Part> {
     let bytes = |row: &EncodedRow| row.key.len() + row.value.len();
-    let groups = split_into_parts(rows, move |row| (bytes(row), 1));
-    groups
+    let chunks = split_into_parts(rows, move |row| (bytes(row), 1));
+    chunks
         .into_iter()
         .map(|rows| Part::Rows(v1::BackupRows { rows: rows.into_iter().map(row_to_proto).collect() }))
 }
 
 pub(crate) fn entries_parts(entries: Vec<ExtractedEntry>) -> impl Iterator<Item = Part> {
-    let message = |cut: ExtractedEntry| v1::BackupEntry {
-        rows: cut.rows.into_iter().map(row_to_proto).collect(),
-        payload: cut.payload,
+    let to_proto = |entry: ExtractedEntry| v1::BackupEntry {
+        rows: entry.rows.into_iter().map(row_to_proto).collect(),
+        payload: entry.payload,
     };
-    let groups = split_into_parts(entries, |cut| (cut.payload.len(), cut.rows.len()));
-    groups
-        .into_iter()
-        .map(move |cut| Part::Entries(v1::BackupEntries { entries: cut.into_iter().map(message).collect() }))
+    let chunks = split_into_parts(entries, |entry| (entry.payload.len(), entry.rows.len()));
+    chunks.into_iter().map(move |chunk| {
+        Part::Entries(v1::BackupEntries { entries: chunk.into_iter().map(to_proto).collect() })
+    })
 }
 
-/// Splits items into groups within `PART_BYTES` and `PART_ROWS`. An item above these limits gets its own group.
+/// Splits items into chunks within `PART_BYTES` and `PART_ROWS`. An item above these limits gets its own chunk. `size`
+/// returns an item's number of bytes and of rows.
 fn split_into_parts<T>(items: Vec<T>, size: impl Fn(&T) -> (usize, usize)) -> Vec<Vec<T>> {
-    let mut groups: Vec<Vec<T>> = Vec::new();
+    let mut chunks: Vec<Vec<T>> = Vec::new();
     let mut room = (0, 0);
     for item in items {
         let (bytes, rows) = size(&item);
-        match groups.last_mut() {
-            Some(group) if bytes <= room.0 && rows <= room.1 => {
+        match chunks.last_mut() {
+            Some(chunk) if bytes <= room.0 && rows <= room.1 => {
                 room = (room.0 - bytes, room.1 - rows);
-                group.push(item);
+                chunk.push(item);
             }
             _ => {
                 room = (PART_BYTES.saturating_sub(bytes), PART_ROWS.saturating_sub(rows));
-                groups.push(vec![item]);
+                chunks.push(vec![item]);
             }
         }
     }
-    groups
+    chunks
 }
 
 fn row_to_proto(row: EncodedRow) -> v1::BackupRow {
@@ -88,7 +89,7 @@ fn row_to_proto(row: EncodedRow) -> v1::BackupRow {
 /// `INVALID_ARGUMENT` if the part is invalid.
 pub(crate) fn parse_part(part: v1::BackupPart) -> Result<(RestoreStep, Rope), Refusal> {
     match part.part {
-        Some(Part::Header(head)) => Ok((RestoreStep::Begin(parse_head(&head)?), Rope::new())),
+        Some(Part::Header(head)) => Ok((RestoreStep::Begin(parse_header(&head)?), Rope::new())),
         Some(Part::Rows(rows)) => Ok((RestoreStep::Rows(parse_rows(rows.rows)), Rope::new())),
         Some(Part::Entries(entries)) => {
             let mut payload = Parts::default();
@@ -106,7 +107,7 @@ pub(crate) fn parse_part(part: v1::BackupPart) -> Result<(RestoreStep, Rope), Re
     }
 }
 
-fn parse_head(head: &v1::BackupHeader) -> Result<ShardHeader, Refusal> {
+fn parse_header(head: &v1::BackupHeader) -> Result<ShardHeader, Refusal> {
     let shards = Shards::new(head.shards).map_err(|e| invalid_restore(&e.to_string()))?;
     if head.shard >= shards.count() {
         return Err(invalid_restore("the shard number is out of range for its namespace"));

@@ -1,7 +1,8 @@
 //! `quorate.v1.Backup`: restores a namespace from the backups of its shards.
 //!
-//! `BeginRestore` creates the namespace in a state in which clients cannot use it. `RestorePart` writes the parts of
-//! each shard. `EndRestore` checks that all shards are complete and opens the namespace.
+//! `BeginRestore` creates the namespace in a state in which clients cannot use it. `RestorePart` writes one *part* (a
+//! piece of a shard's backup). `EndRestore` checks that all shards are complete and opens the namespace. All calls of
+//! one restore carry the same *token*.
 
 use crate::data::forwarder::{Numbering, Operation};
 use crate::data::gateway::NamespaceShards;
@@ -21,12 +22,12 @@ impl BackupService {
     ) -> Result<v1::BeginRestoreResponse, Refusal> {
         let (namespace, token) = (wire::namespace(&request.namespace)?, parse_restore_token(&request.token)?);
         let deadline = self.gateway.deadline();
-        let closed = self.close_existing_namespace(&request.namespace).await?;
-        let replaces = closed.as_ref().map(|view| (view.id, view.revision));
+        let closed_view = self.close_existing_namespace(&request.namespace).await?;
+        let replaces = closed_view.as_ref().map(|view| (view.id, view.revision));
         let begin = NamespaceRestore::Begin { namespace, shards: request.shards, token, replaces };
         let begun = self.namespace_step(begin).await;
         // The existing namespace is not replaced if the backup has a wrong number of shards, so it must stay usable.
-        if let (Some(view), Err(refusal)) = (&closed, &begun)
+        if let (Some(view), Err(refusal)) = (&closed_view, &begun)
             && refusal.reason == Reason::InvalidArgument
         {
             reopen_shards(&self.gateway, view).await;
@@ -69,13 +70,13 @@ impl BackupService {
         // An earlier attempt may already have opened the namespace.
         let (id, shards) = self.restore_target(&request.namespace, false).await?;
         let mut content_hashes = Vec::new();
-        for at in shards.all() {
-            let about = Target::Restore(request.token.clone());
-            let response = self.gateway.query(at.group, about, self.gateway.deadline()).await?;
+        for location in shards.all() {
+            let target = Target::Restore(request.token.clone());
+            let response = self.gateway.query(location.group, target, self.gateway.deadline()).await?;
             content_hashes.push(response.content_hash.ok_or_else(|| {
                 let text = format!(
                     "shard {} is incomplete or belongs to another restore: send all of its parts first",
-                    at.place.shard
+                    location.place.shard
                 );
                 Refusal::invalid(text)
             })?);
@@ -87,11 +88,11 @@ impl BackupService {
     /// If the namespace already exists, closes its shards as a delete would, which succeeds only if they are empty.
     /// Returns the closed namespace, or `None` if it does not exist or is already being restored.
     async fn close_existing_namespace(&self, namespace: &str) -> Result<Option<NamespaceView>, Refusal> {
-        let (view, restoring) = match self.gateway.namespace_including_restoring(namespace).await {
+        let (view, is_restoring) = match self.gateway.namespace_including_restoring(namespace).await {
             Err(refusal) if refusal.reason == Reason::NamespaceNotFound => return Ok(None),
-            found => found?,
+            result => result?,
         };
-        if restoring {
+        if is_restoring {
             return Ok(None);
         }
         close_shards(&self.gateway, &view, self.gateway.deadline()).await.map_err(|refusal| {
@@ -106,8 +107,8 @@ impl BackupService {
         namespace: &str,
         must_be_restoring: bool,
     ) -> Result<(NamespaceId, NamespaceShards), Refusal> {
-        let (view, restoring) = self.gateway.namespace_including_restoring(namespace).await?;
-        if must_be_restoring && !restoring {
+        let (view, is_restoring) = self.gateway.namespace_including_restoring(namespace).await?;
+        if must_be_restoring && !is_restoring {
             let text = format!("namespace {namespace} is not being restored");
             return Err(Refusal::new(Reason::NamespaceExists, text));
         }

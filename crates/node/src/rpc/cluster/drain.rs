@@ -58,11 +58,12 @@ impl Drain {
         let wait = self.reporter.status.drain_wait();
         wait.set(Some(deadline));
         let mut drain = pin!(self.drain(deadline, duration, caller_gone));
-        let done = caller_gone.run_until_cancelled(&mut drain).await;
-        let may_retry = done.as_ref().is_none_or(|done| done.as_ref().is_err_and(Refusal::is_retryable));
+        let result = caller_gone.run_until_cancelled(&mut drain).await;
+        let may_retry =
+            result.as_ref().is_none_or(|result| result.as_ref().is_err_and(Refusal::is_retryable));
         wait.set(may_retry.then(|| Instant::now() + RETRY_GRACE));
-        match done {
-            Some(done) => done,
+        match result {
+            Some(result) => result,
             None => drain.await,
         }
     }
@@ -76,11 +77,11 @@ impl Drain {
         let begin = Op::BeginDrain { node: self.handover.me, duration };
         self.gateway.call_as_node(GroupId::SYSTEM, begin, deadline).await?;
         simulation::reached("a node took the drain slot");
-        let done = self.leave_groups(deadline, caller_gone).await;
-        if done.is_err() {
+        let result = self.leave_groups(deadline, caller_gone).await;
+        if result.is_err() {
             self.undo().await?;
         }
-        done
+        result
     }
 
     /// Serves clients again, and lets other nodes be drained.
@@ -96,11 +97,11 @@ impl Drain {
     /// `QUORUM_AT_RISK` if this node is the only voter of a group.
     fn check_other_voters(&self) -> Result<(), Refusal> {
         let me = self.handover.me;
-        let only_voter = |group: &Group| {
+        let is_only_voter = |group: &Group| {
             let voters = group.members().voting_nodes();
             voters.contains(&me) && voters.iter().all(|node| *node == me)
         };
-        match self.registry.groups().iter().find(|group| only_voter(group)) {
+        match self.registry.groups().iter().find(|group| is_only_voter(group)) {
             Some(group) => Err(Refusal::new(
                 Reason::QuorumAtRisk,
                 format!(
@@ -123,7 +124,7 @@ impl Drain {
         }
         let mut handed_over = 0;
         for group in self.registry.groups() {
-            if group.leadership().borrow().me {
+            if group.leadership().borrow().is_leader {
                 self.hand_over(&group, deadline).await?;
                 handed_over += 1;
             }
@@ -140,7 +141,7 @@ impl Drain {
 
     /// Waits until another node leads the group.
     async fn hand_over(&self, group: &Group, deadline: Instant) -> Result<(), Refusal> {
-        while group.leadership().borrow().me {
+        while group.leadership().borrow().is_leader {
             if Instant::now() >= deadline {
                 let (id, me) = (group.id(), self.handover.me);
                 let text = format!("no node took over group {id} in time: node {me} is still its leader");
@@ -148,7 +149,7 @@ impl Drain {
             }
             self.handover.to_any(group).await;
             let attempt_deadline = deadline.min(Instant::now() + TRANSFER_TIMEOUT);
-            while group.leadership().borrow().me && Instant::now() < attempt_deadline {
+            while group.leadership().borrow().is_leader && Instant::now() < attempt_deadline {
                 sleep(LEADERSHIP_CHECK_INTERVAL).await;
             }
         }
@@ -167,7 +168,7 @@ impl Drain {
         if !members.voters.contains(&self.gateway.me()) {
             return None;
         }
-        if members.changing {
+        if members.is_changing {
             return refusal(format!(
                 "the voters of group {id} are changing: wait until the change is complete"
             ));
@@ -176,21 +177,21 @@ impl Drain {
         let commit_index =
             voters.iter().filter_map(|n| reports.replica(*n, id)).map(|r| r.commit_index).max()?;
         let others = voters.iter().filter(|node| **node != me);
-        let (good, bad): (Vec<NodeId>, Vec<NodeId>) = others.partition(|node| {
+        let (caught_up_voters, lagging_voters): (Vec<NodeId>, Vec<NodeId>) = others.partition(|node| {
             reports.replica(**node, id).is_some_and(|replica| {
                 reports.is_leader_or_follower(**node, id)
                     && replica.last_index + CAUGHT_UP_LAG_MAX >= commit_index
             })
         });
         let needed = voters.len() / 2 + 1;
-        if good.len() >= needed {
+        if caught_up_voters.len() >= needed {
             return None;
         }
-        let bad: Vec<String> = bad.iter().map(ToString::to_string).collect();
+        let lagging_voters: Vec<String> = lagging_voters.iter().map(ToString::to_string).collect();
         refusal(format!(
             "without node {me} group {id} would have {} of the {needed} voters that a majority needs: nodes {} are unreachable or lagging; bring them back first",
-            good.len(),
-            bad.join(", ")
+            caught_up_voters.len(),
+            lagging_voters.join(", ")
         ))
     }
 }

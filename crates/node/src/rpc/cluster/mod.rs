@@ -59,12 +59,15 @@ impl ClusterService {
     }
 
     /// Asks the current leader of a group, which may be this node, to transfer its leadership.
-    async fn move_leader(&self, wanted: &v1::LeaderMove) -> Result<(), Refusal> {
-        let from = NodeId::new(wanted.from);
+    async fn move_leader(&self, leader_move: &v1::LeaderMove) -> Result<(), Refusal> {
+        let from = NodeId::new(leader_move.from);
         if from == self.me {
-            return self.transfer(GroupId::new(wanted.group), Some(NodeId::new(wanted.to))).await.map(drop);
+            return self
+                .transfer(GroupId::new(leader_move.group), Some(NodeId::new(leader_move.to)))
+                .await
+                .map(drop);
         }
-        let request = v1::TransferLeaderRequest { group: wanted.group, node: wanted.to };
+        let request = v1::TransferLeaderRequest { group: leader_move.group, node: leader_move.to };
         self.client_for(from)?.transfer_leader(request).await.map(drop).map_err(|status| refusal_of(&status))
     }
 
@@ -72,11 +75,11 @@ impl ClusterService {
         let reports = self.reporter.reports().await;
         // Removing an unreachable node costs no vote. Two lost nodes must not block each other's removal.
         let is_lost = reports.get(node).is_none();
-        let away = |other: &NodeId| {
-            let stays = self.state.read(|system| !system.is_leaving(*other)) == Some(true);
-            *other != node && !is_lost && stays && reports.get(*other).is_none()
+        let blocks_removal = |other: &NodeId| {
+            let is_staying = self.state.read(|system| !system.is_leaving(*other)) == Some(true);
+            *other != node && !is_lost && is_staying && reports.get(*other).is_none()
         };
-        if let Some(away) = reports.nodes().find(|other| away(other)) {
+        if let Some(away) = reports.nodes().find(|other| blocks_removal(other)) {
             let text = format!(
                 "node {away} does not answer, so removing node {node} could lose the majority. Bring node {away} back, or remove it first"
             );
@@ -122,13 +125,13 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::RebalanceResponse>, Status> {
         let reports = self.reporter.reports().await;
         let mut leaders = Vec::new();
-        for wanted in
+        for leader_move in
             self.state.read(|system| transfer::plan_leader_moves(system, &reports)).unwrap_or_default()
         {
-            match self.move_leader(&wanted).await {
-                Ok(()) => leaders.push(wanted),
+            match self.move_leader(&leader_move).await {
+                Ok(()) => leaders.push(leader_move),
                 Err(refusal) => {
-                    tracing::info!(group = wanted.group, %refusal, "leadership transfer failed; the leader is unchanged")
+                    tracing::info!(group = leader_move.group, %refusal, "leadership transfer failed; the leader is unchanged")
                 }
             }
         }
@@ -166,8 +169,8 @@ impl Cluster for ClusterService {
         let me = self.me;
         let node = Some(request.into_inner().node).filter(|node| *node != 0).map_or(me, NodeId::new);
         // Any node can end the drain of an unreachable node. If that node is running, it notices and resumes serving.
-        let freed = if node == me { self.drain.undo().await } else { end_drain(&self.gateway, node).await };
-        freed.map_err(|r| status_of(&r))?;
+        let result = if node == me { self.drain.undo().await } else { end_drain(&self.gateway, node).await };
+        result.map_err(|r| status_of(&r))?;
         Ok(Response::new(v1::UndrainResponse {}))
     }
 

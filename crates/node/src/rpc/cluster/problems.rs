@@ -8,8 +8,8 @@ use std::time::Duration;
 
 /// A replica that lags by more entries than this is reported. A smaller lag is normal under load.
 const LAG_MAX: u64 = 1_000;
-/// Clocks synchronised by NTP differ by milliseconds. A leader whose clock is off by more than this transfers
-/// leadership.
+/// A group whose log time is further ahead of the nodes' clocks than this is reported. Clocks synchronised by NTP
+/// differ by milliseconds, and a leader whose clock is off by more than this transfers leadership.
 const TIME_AHEAD_MS_MAX: u64 = 5_000;
 
 /// All problems of the cluster, most severe first.
@@ -21,18 +21,18 @@ pub(crate) fn problems(status: &StatusResponse) -> Vec<Problem> {
         let advice = "query the other nodes with `quorate cluster status --nodes ADDRESS`. A node that still has its data can give advice";
         return vec![problem(Severity::Critical, "NOT_JOINED", text, advice)];
     }
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for node in &status.nodes {
-        found.extend(node_problems(node));
+        problems.extend(node_problems(node));
     }
-    let known: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
+    let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
     for group in &status.groups {
-        found.extend(group_problems(group, &known));
+        problems.extend(group_problems(group, &nodes_by_id));
     }
-    found.extend(mixed_versions(status));
-    found.extend(uneven_zones(status, &known));
-    found.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
-    found
+    problems.extend(mixed_versions(status));
+    problems.extend(uneven_zones(status, &nodes_by_id));
+    problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    problems
 }
 
 fn problem(severity: Severity, code: &str, text: String, advice: impl Into<String>) -> Problem {
@@ -41,18 +41,18 @@ fn problem(severity: Severity, code: &str, text: String, advice: impl Into<Strin
 
 fn node_problems(node: &Node) -> Vec<Problem> {
     let id = node.id;
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     if node.draining {
         let ends = format_duration(node.drain_remaining_ms);
         let advice = format!(
             "no action is needed if the node is being restarted; otherwise run `quorate cluster undrain {id}`. The drain expires in {ends}"
         );
-        found.push(problem(Severity::Notice, "DRAINING", format!("node {id} is being drained"), advice));
+        problems.push(problem(Severity::Notice, "DRAINING", format!("node {id} is being drained"), advice));
     }
     if node.leaving {
         let text = format!("node {id} is being removed: its replicas are moving to other nodes");
         let advice = "if possible, keep the node running until it is no longer listed";
-        found.push(problem(Severity::Notice, "LEAVING", text, advice));
+        problems.push(problem(Severity::Notice, "LEAVING", text, advice));
     }
     if node.data_lost {
         let text = format!(
@@ -61,7 +61,7 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         );
         let advice =
             "wait: the node copies its data from the other nodes as soon as a majority of them is up";
-        found.push(problem(Severity::Warning, "DATA_LOST", text, advice));
+        problems.push(problem(Severity::Warning, "DATA_LOST", text, advice));
     } else if !node.reachable {
         let since = node.since_last_contact_ms.map_or_else(
             || "and has not been seen since the reporting node started".to_owned(),
@@ -71,31 +71,31 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         let advice = format!(
             "start the node, or check its network; if it is lost, start a new node with --join and run `quorate cluster replace {id} NEW`"
         );
-        let expected = node.draining || node.leaving;
-        let severity = if expected { Severity::Notice } else { Severity::Warning };
-        found.push(problem(severity, "NODE_DOWN", text, advice));
+        let is_expected = node.draining || node.leaving;
+        let severity = if is_expected { Severity::Notice } else { Severity::Warning };
+        problems.push(problem(severity, "NODE_DOWN", text, advice));
     } else if !["", WAITING_TO_DRAIN].contains(&node.not_ready_reason.as_str()) && !node.draining {
         let text = format!("node {id} is not ready: {}", node.not_ready_reason);
         let advice = "wait if the node has just started; otherwise check its log";
-        found.push(problem(Severity::Warning, "NODE_UNREADY", text, advice));
+        problems.push(problem(Severity::Warning, "NODE_UNREADY", text, advice));
     }
     if node.disk_low {
         let text = format!("node {id} is low on disk space: {} MB are free", node.free_bytes / 1_000_000);
         let advice = "consume or purge messages, shorten retention, or give the node a larger disk; until then, publishes through this node and to groups that need it are refused";
-        found.push(problem(Severity::Critical, "DISK_LOW", text, advice));
+        problems.push(problem(Severity::Critical, "DISK_LOW", text, advice));
     }
     if node.damaged_entries > 0 {
         let text = format!("{} entries are damaged on the disk of node {id}", node.damaged_entries);
         let advice = "start all other nodes, so that the entries can be repaired from their copies. Then check the disk of this node";
-        found.push(problem(Severity::Warning, "LOG_DAMAGED", text, advice));
+        problems.push(problem(Severity::Warning, "LOG_DAMAGED", text, advice));
     }
     if node.memory_high {
         let (used, limit) = (node.memory_used_bytes / 1_000_000, node.memory_limit_bytes / 1_000_000);
         let text = format!("node {id} uses {used} MB of its {limit} MB memory limit");
         let advice = "publish less, let consumers catch up, or give the node more memory; until then, publishes through this node and to groups that need it are refused";
-        found.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
+        problems.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
     }
-    found
+    problems
 }
 
 fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
@@ -103,41 +103,42 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         "" => format!("group {} (the system group)", group.id),
         namespace => format!("group {} of namespace {namespace}", group.id),
     };
-    let wanted = |replica: &&Replica| group.target_voters.contains(&replica.node);
-    let voting = group.replicas.iter().filter(wanted).filter(is_voting).count();
+    let is_target_voter = |replica: &&Replica| group.target_voters.contains(&replica.node);
+    let voting = group.replicas.iter().filter(is_target_voter).filter(is_voting).count();
     let (replicas, majority) = (group.target_voters.len(), group.target_voters.len() / 2 + 1);
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     if voting < majority {
         let text = format!(
             "{name} has no majority: {voting} of its {replicas} voters answer, and {majority} are needed; its data is unavailable, but not lost"
         );
-        found.push(problem(Severity::Critical, "NO_MAJORITY", text, no_majority_advice(group, nodes)));
+        problems.push(problem(Severity::Critical, "NO_MAJORITY", text, no_majority_advice(group, nodes)));
     } else if !group.replicas.iter().any(|replica| replica.role() == Role::Leader) {
         let text = format!("{name} currently has no leader");
         let advice =
             "check again in a few seconds; if the problem persists, check the logs of the group's nodes";
-        found.push(problem(Severity::Critical, "NO_LEADER", text, advice));
+        problems.push(problem(Severity::Critical, "NO_LEADER", text, advice));
     } else if voting < replicas && !group.moving {
         let missing: Vec<u64> =
             group.target_voters.iter().copied().filter(|node| !has_voting_replica(group, *node)).collect();
         let text = format!(
             "{name} has {voting} of {replicas} replicas (not on {}): it can tolerate {} more failures",
-            list(&missing),
+            join_ids(&missing),
             voting - majority
         );
-        let restarting = missing.iter().all(|node| nodes.get(node).is_some_and(|n| n.draining));
-        let severity = if restarting { Severity::Notice } else { Severity::Warning };
+        let is_restarting = missing.iter().all(|node| nodes.get(node).is_some_and(|n| n.draining));
+        let severity = if is_restarting { Severity::Notice } else { Severity::Warning };
         let advice = "check the group's nodes; a rebuilt replica votes once it has caught up";
-        found.push(problem(severity, "UNDER_REPLICATED", text, advice));
+        problems.push(problem(severity, "UNDER_REPLICATED", text, advice));
     }
     if group.moving {
-        let text = format!("{name} is moving to nodes {}", list(&group.target_voters));
-        found.push(problem(Severity::Notice, "MOVING", text, "no action is needed"));
+        let text = format!("{name} is moving to nodes {}", join_ids(&group.target_voters));
+        problems.push(problem(Severity::Notice, "MOVING", text, "no action is needed"));
     }
-    for replica in group.replicas.iter().filter(wanted).filter(is_voting).filter(|r| r.lag > LAG_MAX) {
+    for replica in group.replicas.iter().filter(is_target_voter).filter(is_voting).filter(|r| r.lag > LAG_MAX)
+    {
         let text = format!("{name} on node {} is {} entries behind", replica.node, replica.lag);
         let advice = "wait if the replica is catching up; otherwise check that node's disk and network";
-        found.push(problem(Severity::Warning, "LAGGING", text, advice));
+        problems.push(problem(Severity::Warning, "LAGGING", text, advice));
     }
     if group.time_ahead_ms > TIME_AHEAD_MS_MAX {
         let (ahead, gone) = (
@@ -150,7 +151,7 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         let advice = format!(
             "synchronise the clocks of all nodes with NTP. The group's time corrects itself within {gone}; until then, scheduled messages are delivered {ahead} early, and delays and timeouts last an eighth longer"
         );
-        found.push(problem(Severity::Warning, "TIME_AHEAD", text, advice));
+        problems.push(problem(Severity::Warning, "TIME_AHEAD", text, advice));
     }
     if !group.dead_letters_full.is_empty() {
         let subscriptions = group.dead_letters_full.join(", ");
@@ -158,28 +159,31 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
             "{name}: dead letters are at their limit in {subscriptions}; messages that fail there return to the queue and are delivered again, and subscriptions that dead-letter expired or overflowing messages refuse publishes"
         );
         let advice = "fix the consumers and run `quorate redrive SUBSCRIPTION`, or delete the dead letters with `quorate discard SUBSCRIPTION`";
-        found.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));
+        problems.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));
     }
-    found.extend(state_mismatch(group, &name));
-    found
+    problems.extend(state_mismatch(group, &name));
+    problems
 }
 
 /// Advice for a group without a majority. If a majority of its nodes still have their data, they must be restarted.
 /// Recovery from a minority or from a backup is advised only if most of the data is lost.
 fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
     let has_lost = |node: &u64| nodes.get(node).is_some_and(|node| node.data_lost);
-    let (lost, rest): (Vec<u64>, Vec<u64>) = group.target_voters.iter().copied().partition(has_lost);
-    if rest.len() > group.target_voters.len() / 2 {
-        let away: Vec<u64> = rest.into_iter().filter(|node| !has_voting_replica(group, *node)).collect();
-        return format!("start its nodes {} again, with their data", list(&away));
+    let (lost, intact_nodes): (Vec<u64>, Vec<u64>) = group.target_voters.iter().copied().partition(has_lost);
+    if intact_nodes.len() > group.target_voters.len() / 2 {
+        let missing_nodes: Vec<u64> =
+            intact_nodes.into_iter().filter(|node| !has_voting_replica(group, *node)).collect();
+        return format!("start its nodes {} again, with their data", join_ids(&missing_nodes));
     }
-    let last_resort = match rest.as_slice() {
+    let last_resort = match intact_nodes.as_slice() {
         [] => "restore a backup".to_owned(),
-        rest => format!("stop node {}, and run `quorate cluster recover` there", list(rest)),
+        intact_nodes => {
+            format!("stop node {}, and run `quorate cluster recover` there", join_ids(intact_nodes))
+        }
     };
     format!(
         "if the data of nodes {} still exists somewhere, stop these nodes and start them with it. If it is lost for good, {last_resort}: see docs/operations/recovery.md",
-        list(&lost)
+        join_ids(&lost)
     )
 }
 
@@ -193,9 +197,9 @@ fn is_voting(replica: &&Replica) -> bool {
 
 /// Reports replicas that have applied the same entries but have different state hashes.
 fn state_mismatch(group: &Group, name: &str) -> Option<Problem> {
-    let known = group.replicas.iter().filter(|replica| replica.applied_index > 0);
+    let replicas = group.replicas.iter().filter(|replica| replica.applied_index > 0);
     let mut hashes: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
-    for replica in known {
+    for replica in replicas {
         hashes.entry(replica.applied_index).or_default().insert(replica.state_hash);
     }
     let (index, _) = hashes.into_iter().find(|(_, hashes)| hashes.len() > 1)?;
@@ -212,10 +216,10 @@ fn mixed_versions(status: &StatusResponse) -> Option<Problem> {
     if versions.len() < 2 {
         return None;
     }
-    let each: Vec<String> = reachable()
+    let descriptions: Vec<String> = reachable()
         .map(|node| format!("node {}: {} (machine {})", node.id, node.version, node.machine_version))
         .collect();
-    let text = format!("the nodes run different versions: {}", each.join(", "));
+    let text = format!("the nodes run different versions: {}", descriptions.join(", "));
     let advice = "finish the upgrade: features of the newer version are refused until then";
     Some(problem(Severity::Notice, "VERSIONS_MIXED", text, advice))
 }
@@ -224,23 +228,24 @@ fn mixed_versions(status: &StatusResponse) -> Option<Problem> {
 fn uneven_zones(status: &StatusResponse, nodes: &BTreeMap<u64, &Node>) -> Option<Problem> {
     let zone = |node: &u64| nodes.get(node).map(|n| n.zone.as_str()).filter(|zone| !zone.is_empty());
     let staying = status.nodes.iter().filter(|node| !node.leaving);
-    let all: BTreeSet<&str> =
+    let all_zones: BTreeSet<&str> =
         staying.map(|node| node.zone.as_str()).filter(|zone| !zone.is_empty()).collect();
-    let uneven = |group: &&Group| {
-        let used: Vec<&str> = group.target_voters.iter().filter_map(zone).collect();
-        let distinct = used.iter().collect::<BTreeSet<_>>().len();
-        distinct < used.len() && distinct < all.len()
+    let is_uneven = |group: &&Group| {
+        let used_zones: Vec<&str> = group.target_voters.iter().filter_map(zone).collect();
+        let distinct = used_zones.iter().collect::<BTreeSet<_>>().len();
+        distinct < used_zones.len() && distinct < all_zones.len()
     };
-    let groups: Vec<u64> = status.groups.iter().filter(uneven).map(|group| group.id).collect();
+    let groups: Vec<u64> = status.groups.iter().filter(is_uneven).map(|group| group.id).collect();
     if groups.is_empty() {
         return None;
     }
-    let text = format!("groups {} have several replicas in one zone, while another has none", list(&groups));
+    let text =
+        format!("groups {} have several replicas in one zone, while another has none", join_ids(&groups));
     let advice = "check for nodes that are down: groups are placed on the available nodes. The voters of group 0 change only when one of them is replaced";
     Some(problem(Severity::Warning, "ZONES_UNEVEN", text, advice))
 }
 
-fn list(ids: &[u64]) -> String {
+fn join_ids(ids: &[u64]) -> String {
     ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 

@@ -153,18 +153,18 @@ pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportRespon
     let pressure = status.pressure();
     let (shortage, memory) = (pressure.own(), pressure.memory());
     let replicas = status.groups().into_iter().map(|group| {
-        let s = group.status();
+        let replica = group.status();
         peer::ReplicaReport {
-            group: s.group.get(),
-            role: role(s.role) as u32,
-            term: s.leadership.term,
-            leader: s.leadership.leader.map_or(0, |v| v.node.get()),
-            last_index: s.last.unwrap_or_default(),
-            commit_index: s.committed.map_or(0, |id| id.index),
-            applied_index: s.applied.map_or(0, |id| id.index),
-            snapshot_index: s.snapshot.map_or(0, |id| id.index),
-            state_hash: s.state_hash,
-            machine_version: s.machine_version,
+            group: replica.group.get(),
+            role: role(replica.role) as u32,
+            term: replica.leadership.term,
+            leader: replica.leadership.leader.map_or(0, |v| v.node.get()),
+            last_index: replica.last_index.unwrap_or_default(),
+            commit_index: replica.committed.map_or(0, |id| id.index),
+            applied_index: replica.applied.map_or(0, |id| id.index),
+            snapshot_index: replica.snapshot.map_or(0, |id| id.index),
+            state_hash: replica.state_hash,
+            machine_version: replica.machine_version,
             time_ahead_ms: u64::try_from(status.time_ahead(&group).as_millis()).unwrap_or(u64::MAX),
             dead_letters_full: group.read(subscriptions_full_of_dead_letters),
         }

@@ -40,7 +40,7 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
 fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
     let (status, shard) = (&group.status, &group.shard);
     // Every replica has the same topics and subscriptions: only the leader reports them.
-    let leads = group.is_leader();
+    let is_leader = group.is_leader();
     v1::GroupStats {
         group: group.id(),
         namespace: group.namespace.clone(),
@@ -53,8 +53,8 @@ fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
         subscriptions_total: shard.subscriptions_total as u64,
         consumers: shard.consumers as u64,
         unsettled: shard.unsettled,
-        topics: shard.topics.iter().filter(|_| leads).map(topic_to_proto).collect(),
-        subscriptions: shard.subscriptions.iter().filter(|_| leads).map(subscription_to_proto).collect(),
+        topics: shard.topics.iter().filter(|_| is_leader).map(topic_to_proto).collect(),
+        subscriptions: shard.subscriptions.iter().filter(|_| is_leader).map(subscription_to_proto).collect(),
     }
 }
 

@@ -12,33 +12,34 @@ impl ClusterService {
     /// The status, with the problems that need attention.
     pub(super) async fn cluster_status(&self) -> v1::StatusResponse {
         let reports = self.reporter.reports().await;
-        let message = self.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
-        let mut message = v1::StatusResponse {
+        let status = self.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
+        let mut status = v1::StatusResponse {
             cluster_id: self.gateway.cluster().to_string(),
             node: self.me.get(),
-            ..message
+            ..status
         };
-        message.problems = problems::problems(&message);
-        message
+        status.problems = problems::problems(&status);
+        status
     }
 
     fn build_status(&self, system: &System, reports: &Reports) -> v1::StatusResponse {
         let records = system.nodes();
         let namespaces = system.namespaces().into_iter();
         let names: BTreeMap<_, _> = namespaces.map(|n| (n.id, n.name.to_string())).collect();
-        let all: Vec<NodeId> = records.iter().map(|record| record.node).collect();
+        let all_nodes: Vec<NodeId> = records.iter().map(|record| record.node).collect();
         let voters = self.registry.group(GroupId::SYSTEM).map(|group| group.members().voting_nodes());
-        let wanted = system.system_voters(&voters.unwrap_or_default());
-        let mut groups = vec![group_to_proto(GroupId::SYSTEM, String::new(), &all, &wanted, reports)];
+        let target_voters = system.system_voters(&voters.unwrap_or_default());
+        let mut groups =
+            vec![group_to_proto(GroupId::SYSTEM, String::new(), &all_nodes, &target_voters, reports)];
         for placement in system.groups() {
             let group = placement.group;
-            let on: Vec<NodeId> =
-                all.iter().copied().filter(|node| system.has_replica_on(group, *node)).collect();
+            let replica_nodes: Vec<NodeId> =
+                all_nodes.iter().copied().filter(|node| system.has_replica_on(group, *node)).collect();
             let name = names.get(&placement.namespace).cloned().unwrap_or_default();
-            let wanted = system.voters_of(group).unwrap_or_default();
+            let target_voters = system.voters_of(group).unwrap_or_default();
             groups.push(v1::Group {
                 moving: system.moves().contains_key(&group),
-                ..group_to_proto(group, name, &on, wanted, reports)
+                ..group_to_proto(group, name, &replica_nodes, target_voters, reports)
             });
         }
         v1::StatusResponse {
@@ -52,9 +53,9 @@ impl ClusterService {
     fn node_to_proto(&self, system: &System, record: &NodeRecord, reports: &Reports) -> v1::Node {
         let report = reports.get(record.node);
         let drain = system.drain().filter(|drain| drain.node == record.node);
-        let ends =
+        let remaining_ms =
             drain.map(|drain| drain.until.get().saturating_sub(self.reporter.status.wall_clock().get()));
-        let silent = self.handover.liveness.last_heartbeat_at(record.node).map(|at| at.elapsed());
+        let silence = self.handover.liveness.last_heartbeat_at(record.node).map(|at| at.elapsed());
         v1::Node {
             id: record.node.get(),
             incarnation: format!("{:x}", record.incarnation.get()),
@@ -73,10 +74,11 @@ impl ClusterService {
             zone: system.zone(record.node).to_owned(),
             leaving: system.is_leaving(record.node),
             draining: drain.is_some(),
-            drain_remaining_ms: ends.unwrap_or_default(),
+            drain_remaining_ms: remaining_ms.unwrap_or_default(),
             not_ready_reason: report.map(|r| r.not_ready_reason.clone()).unwrap_or_default(),
             data_lost: reports.has_lost_data(record.node),
-            since_last_contact_ms: silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
+            since_last_contact_ms: silence
+                .map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)),
         }
     }
 }
@@ -88,28 +90,30 @@ fn lower_median(values: impl Iterator<Item = u64>) -> u64 {
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
 }
 
+/// Describes a group. `nodes` have a replica of it, and `target_voters` should be its voters.
 fn group_to_proto(
     id: GroupId,
     namespace: String,
     nodes: &[NodeId],
-    wanted: &[NodeId],
+    target_voters: &[NodeId],
     reports: &Reports,
 ) -> v1::Group {
-    let known: Vec<&peer::ReplicaReport> =
+    let replica_reports: Vec<&peer::ReplicaReport> =
         nodes.iter().filter_map(|node| reports.replica(*node, id)).collect();
-    let newest = known.iter().max_by_key(|r| (r.term, r.role == v1::Role::Leader as u32));
+    let newest = replica_reports.iter().max_by_key(|r| (r.term, r.role == v1::Role::Leader as u32));
     let leader = reports.leader(id);
     let commit_index = leader.and_then(|node| reports.replica(node, id)).map(|r| r.commit_index);
-    let commit_index = commit_index.or(known.iter().map(|r| r.commit_index).max()).unwrap_or_default();
-    let message = |node: &NodeId| match reports.replica(*node, id) {
-        Some(r) => v1::Replica {
+    let commit_index =
+        commit_index.or(replica_reports.iter().map(|r| r.commit_index).max()).unwrap_or_default();
+    let replica_to_proto = |node: &NodeId| match reports.replica(*node, id) {
+        Some(report) => v1::Replica {
             node: node.get(),
-            role: i32::try_from(r.role).unwrap_or_default(),
-            last_index: r.last_index,
-            applied_index: r.applied_index,
-            lag: commit_index.saturating_sub(r.applied_index),
-            state_hash: r.state_hash,
-            snapshot_index: r.snapshot_index,
+            role: i32::try_from(report.role).unwrap_or_default(),
+            last_index: report.last_index,
+            applied_index: report.applied_index,
+            lag: commit_index.saturating_sub(report.applied_index),
+            state_hash: report.state_hash,
+            snapshot_index: report.snapshot_index,
         },
         None => v1::Replica { node: node.get(), ..v1::Replica::default() },
     };
@@ -119,11 +123,11 @@ fn group_to_proto(
         leader: leader.map_or_else(|| newest.map_or(0, |r| r.leader), NodeId::get),
         term: newest.map_or(0, |r| r.term),
         commit_index,
-        replicas: nodes.iter().map(message).collect(),
+        replicas: nodes.iter().map(replica_to_proto).collect(),
         machine_version: newest.map_or(0, |r| r.machine_version),
-        target_voters: wanted.iter().map(|node| node.get()).collect(),
+        target_voters: target_voters.iter().map(|node| node.get()).collect(),
         moving: false,
-        time_ahead_ms: lower_median(known.iter().map(|r| r.time_ahead_ms)),
+        time_ahead_ms: lower_median(replica_reports.iter().map(|r| r.time_ahead_ms)),
         dead_letters_full: newest.map(|r| r.dead_letters_full.clone()).unwrap_or_default(),
     }
 }

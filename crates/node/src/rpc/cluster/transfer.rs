@@ -19,14 +19,14 @@ impl ClusterService {
     /// # Errors
     /// `INVALID_ARGUMENT` for an unknown group; `NO_QUORUM` if it has no leader.
     pub(super) async fn leader_of(&self, group: GroupId) -> Result<NodeId, Refusal> {
-        let known =
+        let group_exists =
             group == GroupId::SYSTEM || self.state.read(|s| s.voters_of(group).is_some()) == Some(true);
-        if !known {
+        if !group_exists {
             let text = format!("group {group} does not exist: `quorate cluster status` lists the groups");
             return Err(Refusal::invalid(text));
         }
-        let here = self.registry.group(group).filter(|group| group.leadership().borrow().me);
-        if here.is_some() {
+        let led_group = self.registry.group(group).filter(|group| group.leadership().borrow().is_leader);
+        if led_group.is_some() {
             return Ok(self.me);
         }
         let leader = self.reporter.reports().await.leader(group);
@@ -43,15 +43,15 @@ impl ClusterService {
     /// `NO_QUORUM` if no node took over in time.
     pub(super) async fn transfer(&self, group: GroupId, to: Option<NodeId>) -> Result<NodeId, Refusal> {
         let me = self.me;
-        let led = self.registry.group(group).filter(|group| group.leadership().borrow().me);
-        let Some(led) = led else {
+        let led_group = self.registry.group(group).filter(|group| group.leadership().borrow().is_leader);
+        let Some(led_group) = led_group else {
             let text = format!("node {me} no longer leads group {group}: try again");
             return Err(Refusal::new(Reason::NotLeader, text));
         };
         if to == Some(me) {
             return Ok(me);
         }
-        let voters = led.members().voting_nodes();
+        let voters = led_group.members().voting_nodes();
         let others: Vec<NodeId> = voters.into_iter().filter(|node| *node != me).collect();
         if to.is_some_and(|to| !others.contains(&to)) || others.is_empty() {
             let names: Vec<String> = others.iter().map(ToString::to_string).collect();
@@ -61,10 +61,10 @@ impl ClusterService {
             );
             return Err(Refusal::invalid(text));
         }
-        let mut leadership = led.leadership();
-        self.handover.to(&led, |voter| to.is_none_or(|to| voter.node == to)).await;
-        let succeeded = leadership.wait_for(|now| !now.me && now.leader.is_some_and(|l| l.node != me));
-        match timeout(TRANSFER_TIMEOUT, succeeded).await {
+        let mut leadership = led_group.leadership();
+        self.handover.to_matching(&led_group, |voter| to.is_none_or(|to| voter.node == to)).await;
+        let takeover = leadership.wait_for(|now| !now.is_leader && now.leader.is_some_and(|l| l.node != me));
+        match timeout(TRANSFER_TIMEOUT, takeover).await {
             Ok(Ok(now)) => now.leader.map(|leader| leader.node).ok_or_else(|| transfer_timed_out(group)),
             Ok(Err(_)) | Err(_) => Err(transfer_timed_out(group)),
         }
@@ -80,28 +80,28 @@ fn transfer_timed_out(group: GroupId) -> Refusal {
 /// left out.
 pub(crate) fn plan_leader_moves(system: &System, reports: &Reports) -> Vec<v1::LeaderMove> {
     let draining = system.drain().map(|drain| drain.node);
-    let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let mut led_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut moves = Vec::new();
     for placement in system.groups() {
         let group = placement.group;
         let Some(leader) = reports.leader(group) else { continue };
-        let follows = |node: &NodeId| {
+        let is_candidate = |node: &NodeId| {
             reports.is_leader_or_follower(*node, group)
                 && Some(*node) != draining
                 && !system.is_leaving(*node)
         };
         let candidates: Vec<NodeId> =
-            system.voters_of(group).unwrap_or_default().iter().copied().filter(follows).collect();
+            system.voters_of(group).unwrap_or_default().iter().copied().filter(is_candidate).collect();
         // If the shard has a preferred leader, automatic balancing would undo a transfer to any other node.
-        let wanted = match preferred_leader(system, group) {
+        let new_leader = match preferred_leader(system, group) {
             Some(preferred) if candidates.contains(&preferred) => Some(preferred),
             Some(_) => None,
             None => candidates
                 .into_iter()
-                .min_by_key(|n| (led.get(n).copied().unwrap_or_default(), *n != leader, *n)),
+                .min_by_key(|n| (led_counts.get(n).copied().unwrap_or_default(), *n != leader, *n)),
         };
-        *led.entry(wanted.unwrap_or(leader)).or_default() += 1;
-        if let Some(to) = wanted.filter(|to| *to != leader) {
+        *led_counts.entry(new_leader.unwrap_or(leader)).or_default() += 1;
+        if let Some(to) = new_leader.filter(|to| *to != leader) {
             moves.push(v1::LeaderMove { group: group.get(), from: leader.get(), to: to.get() });
         }
     }
@@ -113,17 +113,17 @@ pub(crate) fn replica_moves(
     system: &System,
     reports: &Reports,
 ) -> (Vec<v1::ReplicaMove>, Option<v1::ReplicaMove>) {
-    let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
-    let from = |group| system.placement(group).map(|placement| numbers(&placement.nodes));
-    let message = |(group, to): (&GroupId, &Vec<NodeId>)| v1::ReplicaMove {
+    let node_ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
+    let from = |group| system.placement(group).map(|placement| node_ids(&placement.nodes));
+    let to_proto = |(group, to): (&GroupId, &Vec<NodeId>)| v1::ReplicaMove {
         group: group.get(),
         from: from(*group).unwrap_or_default(),
-        to: numbers(to),
+        to: node_ids(to),
     };
     let next = system.next_move(|node| reports.get(node).is_some()).map(|next| v1::ReplicaMove {
         group: next.group.get(),
-        from: numbers(&next.from),
-        to: numbers(&next.to),
+        from: node_ids(&next.from),
+        to: node_ids(&next.to),
     });
-    (system.moves().iter().map(message).collect(), next)
+    (system.moves().iter().map(to_proto).collect(), next)
 }

@@ -1,5 +1,5 @@
 //! Handles the first request of a `Consume` stream, which attaches a consumer to a subscription, and then runs the
-//! connection.
+//! connection. The consumer's *credit* is the number of unsettled messages that it may hold.
 
 use super::connection::Connection;
 use super::outbox::Outbox;
@@ -57,7 +57,7 @@ pub(super) async fn serve(
 
 /// A consumer whose attach has been committed by the shard.
 struct Attached {
-    running: LocalGroup,
+    local_group: LocalGroup,
     channel: ConsumerChannel,
     reader: MessageReader,
     consumer: ConsumerId,
@@ -72,43 +72,43 @@ async fn attach(gateway: &Gateway, request: &v1::Attach, user: Option<&str>) -> 
     let subscription = wire::subscription(&request.subscription)?;
     let credit = validate_credit(request.credit, gateway)?;
     // Do not lease more messages than will be sent, so that other consumers can have the rest.
-    let wanted = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
-    let credit = if wanted == 0 { credit } else { credit.min(wanted) };
+    let credit_cap = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
+    let credit = if credit_cap == 0 { credit } else { credit.min(credit_cap) };
     let identity = identity(request)?;
     let group = gateway.shard(&request.namespace, request.shard).await?.group;
-    let running = gateway.serving_group(group)?;
+    let local_group = gateway.serving_group(group)?;
     let open_stream =
         gateway.quotas().open_stream(quotas::quota_keys(&wire::namespace(&request.namespace)?, user))?;
-    wait_deliverable(gateway, &running, deadline).await?;
+    wait_deliverable(gateway, &local_group, deadline).await?;
     let number = gateway.next_consumer_number();
     // Register before submitting the attach, because the first leases can arrive before the answer.
-    let channel = running.delivery.register(number);
+    let channel = local_group.delivery.register(number);
     let consumer = ConsumerId { session: SessionId::NONE, number };
-    let reader = MessageReader::new(running.delivery.replica()).for_subscription(subscription.clone());
+    let reader = MessageReader::new(local_group.delivery.replica()).for_subscription(subscription.clone());
     let op = Op::Attach { consumer, subscription, credit, priority: request.priority, identity };
     let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
-    let answer = match running.forwarder.submit(operation) {
+    let answer = match local_group.forwarder.submit(operation) {
         Ok(answer) => wait_for_answer(answer, deadline, group).await,
         Err(refusal) => {
-            running.delivery.forget(number);
+            local_group.delivery.forget(number);
             return Err(refusal);
         }
     };
     match answer.reply {
         Ok(_) => {
             let consumer = ConsumerId { session: answer.session, number };
-            running.delivery.attached(consumer);
+            local_group.delivery.record_attach(consumer);
             let messages_max = request.messages_max;
-            Ok(Attached { running, channel, reader, consumer, credit, messages_max, open_stream })
+            Ok(Attached { local_group, channel, reader, consumer, credit, messages_max, open_stream })
         }
         Err(refusal) if refusal.is_retryable() => {
-            // The attach may still be committed. Reconciliation then finds a consumer without a connection and detaches
-            // it.
-            running.delivery.abandoned(number);
+            // The attach may still be committed. When this node next compares the shard's consumers with its own
+            // connections, it finds this consumer without a connection and detaches it.
+            local_group.delivery.record_abandoned_attach(number);
             Err(refusal)
         }
         Err(refusal) => {
-            running.delivery.forget(number);
+            local_group.delivery.forget(number);
             Err(refusal)
         }
     }
@@ -153,10 +153,14 @@ pub(in crate::rpc) fn parse_consumer_token(given: &[u8]) -> Result<ConsumerToken
 /// Waits until this node may deliver: the leader has answered a recent heartbeat, and the local replica has all
 /// confirmed entries. Otherwise, after a start or a partition, messages leased to the consumer would remain unsent
 /// until their leases expire.
-async fn wait_deliverable(gateway: &Gateway, running: &LocalGroup, deadline: Instant) -> Result<(), Refusal> {
+async fn wait_deliverable(
+    gateway: &Gateway,
+    local_group: &LocalGroup,
+    deadline: Instant,
+) -> Result<(), Refusal> {
     let mut changed = gateway.liveness().changed();
     let deliverable = async {
-        while !running.delivery.replica().may_deliver() {
+        while !local_group.delivery.replica().may_deliver() {
             if changed.changed().await.is_err() {
                 return;
             }
@@ -167,7 +171,7 @@ async fn wait_deliverable(gateway: &Gateway, running: &LocalGroup, deadline: Ins
         Refusal::new(Reason::Unavailable, text)
     })?;
     let catch_up_deadline = deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
-    let current = Box::pin(gateway.current_replica(running.forwarder.group(), catch_up_deadline)).await;
+    let current = Box::pin(gateway.current_replica(local_group.forwarder.group(), catch_up_deadline)).await;
     current.map(drop).map_err(|_| {
         let text =
             "this node has not caught up with the shard's leader: attach to another node, or try again";
@@ -182,13 +186,13 @@ async fn run(
     outbox: Outbox,
     permit: Permit,
 ) {
-    let Attached { running, channel, reader, consumer, credit, messages_max, open_stream } = attached;
+    let Attached { local_group, channel, reader, consumer, credit, messages_max, open_stream } = attached;
     let _count = gateway.metrics().consumer();
     let node = gateway.me().node.get();
     let first = v1::Attached { consumer: consumer.to_string(), node, credit };
     outbox.send(v1::ConsumeResponse { response: Some(Response::Attached(first)) }).await;
     let mut connection = Connection::new(
-        (gateway.clone(), running.clone()),
+        (gateway.clone(), local_group.clone()),
         (channel, reader),
         (consumer, permit),
         outbox,
@@ -196,7 +200,7 @@ async fn run(
     );
     let end = connection.serve(requests).await;
     let written = connection.finish(end.map(|refusal: Refusal| -> Status { gateway.status(&refusal) }));
-    running.delivery.ended(consumer, written);
+    local_group.delivery.record_disconnect(consumer, written);
     drop(open_stream);
 }
 

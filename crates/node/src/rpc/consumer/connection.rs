@@ -1,8 +1,9 @@
 //! The event loop of an attached consumer: reads its requests, and writes deliveries and settle results.
 //!
-//! The state machine *grants* messages to the consumer by leasing them. The connection queues the granted runs, reads
-//! their payloads and sends them. Granted messages are numbered per consumer (`granted_before`), so a single count says
-//! how many of them have been sent.
+//! The state machine *grants* messages to the consumer by leasing them, up to the consumer's *credit* of unsettled
+//! messages. The connection queues the granted *runs* (ranges of consecutive messages), reads their payloads and sends
+//! them. Granted messages are numbered per consumer (`granted_before`), so a single count says how many of them have
+//! been sent.
 
 use super::outbox::{Outbox, Outgoing};
 use super::permit::Permit;
@@ -40,15 +41,18 @@ const FINISHED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A consumer's connection.
 pub(super) struct Connection {
     gateway: Gateway,
-    running: LocalGroup,
+    local_group: LocalGroup,
     consumer: ConsumerId,
     permit: Permit,
     outbox: Outbox,
+    /// Receives the runs that the state machine leases to this consumer.
     granted: mpsc::Receiver<LeaseRun>,
+    /// Receives the refusal with which the node ends this connection.
     closed: oneshot::Receiver<Refusal>,
     reader: MessageReader,
     /// Runs that were granted but not yet sent, in order.
     runs: VecDeque<LeaseRun>,
+    /// The unanswered settle requests, in the order of their arrival.
     settles: FuturesOrdered<BoxFuture<'static, v1::Settled>>,
     /// The number of messages that each unanswered settle covers, and their total.
     settling: (VecDeque<u64>, u64),
@@ -59,7 +63,7 @@ pub(super) struct Connection {
     /// Responses other than deliveries that wait to be sent, oldest first. They count against `SETTLES_MAX`.
     answers: VecDeque<Response>,
     /// Number of granted messages, counted from the first, that have been passed to the outbox.
-    queued: u64,
+    queued_messages: u64,
     /// Number of messages that may still be sent to the consumer.
     remaining: u64,
     /// The credit was set to 0, because the consumer has stopped deliveries or has reached its `messages_max`.
@@ -86,7 +90,7 @@ type EndReason = Option<Refusal>;
 
 impl Connection {
     pub(super) fn new(
-        (gateway, running): (Gateway, LocalGroup),
+        (gateway, local_group): (Gateway, LocalGroup),
         (channel, reader): (ConsumerChannel, MessageReader),
         (consumer, permit): (ConsumerId, Permit),
         outbox: Outbox,
@@ -94,7 +98,7 @@ impl Connection {
     ) -> Self {
         Self {
             gateway,
-            running,
+            local_group,
             consumer,
             permit,
             outbox,
@@ -107,7 +111,7 @@ impl Connection {
             pending_credit: None,
             pending_extension: None,
             answers: VecDeque::new(),
-            queued: 0,
+            queued_messages: 0,
             remaining: if messages_max == 0 { u64::MAX } else { messages_max },
             is_credit_zeroed: false,
             flow: Flow::Sending,
@@ -137,8 +141,8 @@ impl Connection {
             tokio::select! {
                 biased;
                 closed = &mut self.closed => {
-                    let gone = || Refusal::new(Reason::Unavailable, "the group is stopping on this node: attach again");
-                    return Some(closed.unwrap_or_else(|_| gone()));
+                    let group_stopping = || Refusal::new(Reason::Unavailable, "the group is stopping on this node: attach again");
+                    return Some(closed.unwrap_or_else(|_| group_stopping()));
                 }
                 () = self.outbox.tx.closed() => return None,
                 () = self.permit.changed() => if let Err(refusal) = self.permit.check() {
@@ -164,12 +168,12 @@ impl Connection {
                     // Only this node's own refusals have a reason. Any other error means that the client has disconnected.
                     Err(status) => return status.metadata().contains_key(REASON_KEY).then(|| refusal_of(&status)),
                 },
-                permit = self.outbox.tx.clone().reserve_owned(), if has_output => {
-                    let Ok(permit) = permit else { return None };
+                slot = self.outbox.tx.clone().reserve_owned(), if has_output => {
+                    let Ok(slot) = slot else { return None };
                     match self.next_response().await {
                         Ok(Some(outgoing)) => {
-                            self.queued = self.queued.max(outgoing.written);
-                            drop(permit.send(outgoing));
+                            self.queued_messages = self.queued_messages.max(outgoing.written);
+                            drop(slot.send(outgoing));
                         }
                         Ok(None) => {}
                         Err(refusal) => return Some(refusal),
@@ -186,8 +190,8 @@ impl Connection {
     /// Ends the stream and returns the number of messages that were written to it.
     pub(super) fn finish(self, status: Option<Status>) -> u64 {
         // A connected client will read everything that is queued. A disconnected one has at most what left the queue.
-        let gone = self.outbox.tx.is_closed();
-        let written = if gone { self.outbox.written() } else { self.queued };
+        let is_disconnected = self.outbox.tx.is_closed();
+        let written = if is_disconnected { self.outbox.written() } else { self.queued_messages };
         if let Some(status) = status {
             self.outbox.end(status);
         }
@@ -218,7 +222,7 @@ impl Connection {
             let response = v1::ConsumeResponse { response: Some(answer) };
             return Ok(Some(Outgoing { response: Ok(response), written: 0 }));
         }
-        if !self.running.delivery.replica().may_deliver() {
+        if !self.local_group.delivery.replica().may_deliver() {
             let text = "this node has lost contact with the leader: attach to another node";
             return Err(Refusal::new(Reason::Unavailable, text));
         }
@@ -233,23 +237,27 @@ impl Connection {
         while let Some(mut run) = self.next_run() {
             let count = run.count.min(messages_max - messages);
             let read = self.reader.read(run.topic, run.offset, count, RESPONSE_BYTES_MAX - bytes).await?;
-            for piece in read.runs {
-                let first_position = run.position + (piece.first() - run.offset);
-                self.traced.deliver(&self.gateway, first_position, &piece);
-                messages += piece.end() - piece.first();
-                bytes += piece.bytes;
-                deliveries.push(v1::Delivery { first_position, attempt: run.attempt, run: Some(piece.run) });
+            for message_run in read.runs {
+                let first_position = run.position + (message_run.first() - run.offset);
+                self.traced.deliver(&self.gateway, first_position, &message_run);
+                messages += message_run.end() - message_run.first();
+                bytes += message_run.bytes;
+                deliveries.push(v1::Delivery {
+                    first_position,
+                    attempt: run.attempt,
+                    run: Some(message_run.run),
+                });
             }
-            let done = read.end - run.offset;
-            written = run.granted_before + done;
-            if done < run.count {
-                run.position += done;
-                run.offset += done;
-                run.count -= done;
-                run.granted_before += done;
+            let read_count = read.end - run.offset;
+            written = run.granted_before + read_count;
+            if read_count < run.count {
+                run.position += read_count;
+                run.offset += read_count;
+                run.count -= read_count;
+                run.granted_before += read_count;
                 self.runs.push_front(run);
             }
-            if messages >= messages_max || bytes >= RESPONSE_BYTES_MAX || done < count {
+            if messages >= messages_max || bytes >= RESPONSE_BYTES_MAX || read_count < count {
                 break;
             }
         }
@@ -258,7 +266,8 @@ impl Connection {
         }
         self.remaining -= messages;
         self.gateway.metrics().delivered(messages);
-        let lease_timeout = self.running.delivery.replica().lease_timeout(self.consumer).unwrap_or_default();
+        let lease_timeout =
+            self.local_group.delivery.replica().lease_timeout(self.consumer).unwrap_or_default();
         let lease_timeout_ms = u64::try_from(lease_timeout.as_millis()).unwrap_or(u64::MAX);
         let response = v1::ConsumeResponse {
             response: Some(Response::Deliveries(v1::Deliveries { deliveries, lease_timeout_ms })),
@@ -269,19 +278,20 @@ impl Connection {
     /// Whether the consumer has reached its `messages_max` and holds no sent message. Unsent messages are requeued when
     /// the stream ends.
     fn is_finished(&self) -> bool {
-        let held = || self.running.delivery.replica().leases(self.consumer);
+        let leases = || self.local_group.delivery.replica().leases(self.consumer);
         self.remaining == 0
             && self.flow != Flow::Stopped
-            && held().iter().all(|run| run.granted_before >= self.queued)
+            && leases().iter().all(|run| run.granted_before >= self.queued_messages)
     }
 
     /// The first queued run that is still leased to this consumer. If the client reads so slowly that a lease expires
     /// in the queue, the messages may since have been leased to another consumer or acked, so they are skipped.
     fn next_run(&mut self) -> Option<LeaseRun> {
         while let Some(run) = self.runs.pop_front() {
-            let mut held = self.running.delivery.replica().still_leased(self.consumer, &run).into_iter();
-            if let Some(first) = held.next() {
-                held.rev().for_each(|later| self.runs.push_front(later));
+            let mut leases =
+                self.local_group.delivery.replica().still_leased(self.consumer, &run).into_iter();
+            if let Some(first) = leases.next() {
+                leases.rev().for_each(|later| self.runs.push_front(later));
                 return Some(first);
             }
         }
@@ -346,22 +356,22 @@ impl Connection {
         if matches!(in_flight, Some(Err(oneshot::error::TryRecvError::Empty))) {
             return;
         }
-        let leases = self.running.delivery.replica().leases(self.consumer);
-        let settlements = unsent::extensions(&leases, self.queued);
+        let leases = self.local_group.delivery.replica().leases(self.consumer);
+        let settlements = unsent::extensions(&leases, self.queued_messages);
         if !settlements.is_empty() {
             self.pending_extension = self.submit(Op::Settle { consumer: self.consumer, settlements }).ok();
         }
     }
 
-    fn settle(&mut self, id: u64, given: &[v1::Settlement]) {
+    fn settle(&mut self, id: u64, requested: &[v1::Settlement]) {
         self.gateway.metrics().settle_requested();
-        let spans = self.traced.settle(&self.gateway, given);
-        let submitted = settle::settlements(given)
+        let spans = self.traced.settle(&self.gateway, requested);
+        let submitted = settle::settlements(requested)
             .and_then(|settlements| self.submit(Op::Settle { consumer: self.consumer, settlements }));
-        let settling = settle::covered_messages(given);
+        let settling = settle::covered_messages(requested);
         self.settling.0.push_back(settling);
         self.settling.1 += settling;
-        let (deadline, group) = (self.gateway.deadline(), self.running.forwarder.group());
+        let (deadline, group) = (self.gateway.deadline(), self.local_group.forwarder.group());
         self.settles.push_back(match submitted {
             Ok(answer) => Box::pin(async move {
                 let answer = wait_for_answer(answer, deadline, group).await;
@@ -374,7 +384,7 @@ impl Connection {
 
     fn submit(&self, op: Op) -> Result<oneshot::Receiver<Answer>, Refusal> {
         let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
-        self.running.forwarder.submit(operation)
+        self.local_group.forwarder.submit(operation)
     }
 }
 

@@ -12,12 +12,11 @@ mod unsent;
 pub(super) use attach::parse_consumer_token;
 pub(super) use settle::{check_count, settlements};
 
-use super::caller;
+use super::{admission, caller};
 use crate::data::gateway::Gateway;
-use crate::net::{Admission, spawn_for_client};
+use crate::net::spawn_for_client;
 use futures::stream::BoxStream;
 use quorate_wire::v1::{self, consumer_server::Consumer};
-use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Implements `quorate.v1.Consumer`.
@@ -43,7 +42,7 @@ impl Consumer for ConsumerService {
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         let (outbox, responses) = outbox::outbox();
         let caller = caller(&request);
-        let admission = request.extensions().get::<Arc<Admission>>().cloned();
+        let admission = admission(&request);
         spawn_for_client(
             admission,
             attach::serve(self.gateway.clone(), request.into_inner(), outbox, caller),

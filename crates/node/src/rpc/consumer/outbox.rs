@@ -8,12 +8,13 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 /// Capacity of the queue: one response being written and one ready. A longer queue would only hide a slow reader.
-const WAITING_MAX: usize = 2;
+const QUEUE_CAPACITY: usize = 2;
 
 /// A response, or the status that ends the stream.
 pub(super) struct Outgoing {
     pub(super) response: Result<v1::ConsumeResponse, Status>,
-    /// Total number of granted messages that have been written once this response is written. 0 if it has no messages.
+    /// How many of the messages leased to the consumer, counted from the first, have been written once this response is
+    /// written. 0 if the response has no messages.
     pub(super) written: u64,
 }
 
@@ -24,7 +25,8 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Number of granted messages that the gRPC stream has taken from the queue.
+    /// How many of the messages leased to the consumer, counted from the first, the gRPC stream has taken from the
+    /// queue.
     pub(super) fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
@@ -51,11 +53,11 @@ impl Outbox {
 
 /// Creates an outbox and the response stream that reads from it.
 pub(super) fn outbox() -> (Outbox, impl Stream<Item = Result<v1::ConsumeResponse, Status>> + Send + 'static) {
-    let (tx, rx) = mpsc::channel(WAITING_MAX);
+    let (tx, rx) = mpsc::channel(QUEUE_CAPACITY);
     let written = Arc::new(AtomicU64::new(0));
     let responses = futures::stream::unfold((rx, Arc::clone(&written)), |(mut rx, written)| async move {
-        let Outgoing { response, written: upto } = rx.recv().await?;
-        written.fetch_max(upto, Ordering::Relaxed);
+        let Outgoing { response, written: new_total } = rx.recv().await?;
+        written.fetch_max(new_total, Ordering::Relaxed);
         Some((response, (rx, written)))
     });
     (Outbox { tx, written }, responses)

@@ -1,4 +1,5 @@
-//! Validates the settlements that a client sends, and builds the responses to them.
+//! Validates the settlements that a client sends, and builds the responses to them. A *settlement* applies one verdict
+//! (ack, nack, reject, release or extend) to a range of positions.
 
 use crate::data::forwarder;
 use quorate_machine::{Answer, Backoff, Settlement, Verdict};
@@ -9,12 +10,12 @@ use quorate_wire::{error_of, v1};
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`, naming the first invalid settlement, or `LIMIT_REACHED` if there are too many.
-pub(in crate::rpc) fn settlements(given: &[v1::Settlement]) -> Result<Vec<Settlement>, Refusal> {
-    if given.is_empty() {
+pub(in crate::rpc) fn settlements(requested: &[v1::Settlement]) -> Result<Vec<Settlement>, Refusal> {
+    if requested.is_empty() {
         return Err(invalid("the settle has no settlements: send at least one"));
     }
-    check_count(given.len())?;
-    given.iter().enumerate().map(|(at, one)| settlement(at, one)).collect()
+    check_count(requested.len())?;
+    requested.iter().enumerate().map(|(at, one)| settlement(at, one)).collect()
 }
 
 /// Checks the number of settlements in a request. The limit bounds the work of applying one log entry.
@@ -30,10 +31,11 @@ pub(in crate::rpc) fn check_count(count: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn settlement(at: usize, given: &v1::Settlement) -> Result<Settlement, Refusal> {
-    let verdict = match v1::Verdict::try_from(given.verdict) {
+/// Converts one settlement. `at` is its index in the request, for error messages.
+fn settlement(at: usize, requested: &v1::Settlement) -> Result<Settlement, Refusal> {
+    let verdict = match v1::Verdict::try_from(requested.verdict) {
         Ok(v1::Verdict::Ack) => Verdict::Ack,
-        Ok(v1::Verdict::Nack) => given.delay_ms.map_or(Ok(Verdict::Nack), |ms| nack_after(at, ms))?,
+        Ok(v1::Verdict::Nack) => requested.delay_ms.map_or(Ok(Verdict::Nack), |ms| nack_after(at, ms))?,
         Ok(v1::Verdict::Reject) => Verdict::Reject,
         Ok(v1::Verdict::Extend) => Verdict::Extend,
         Ok(v1::Verdict::Release) => Verdict::Release,
@@ -43,14 +45,15 @@ fn settlement(at: usize, given: &v1::Settlement) -> Result<Settlement, Refusal> 
             )));
         }
     };
-    if given.delay_ms.is_some() && !matches!(verdict, Verdict::NackAfter { .. }) {
+    if requested.delay_ms.is_some() && !matches!(verdict, Verdict::NackAfter { .. }) {
         return Err(invalid(&format!("settlement {at} has a delay but is not a nack: omit the delay")));
     }
-    if given.last < given.first {
-        let text = format!("settlement {at} ends at {} before it begins at {}", given.last, given.first);
+    if requested.last < requested.first {
+        let text =
+            format!("settlement {at} ends at {} before it begins at {}", requested.last, requested.first);
         return Err(invalid(&text));
     }
-    Ok(Settlement { first: given.first, last: given.last, attempt: given.attempt, verdict })
+    Ok(Settlement { first: requested.first, last: requested.last, attempt: requested.attempt, verdict })
 }
 
 fn nack_after(at: usize, delay_ms: u64) -> Result<Verdict, Refusal> {
@@ -62,9 +65,9 @@ fn nack_after(at: usize, delay_ms: u64) -> Result<Verdict, Refusal> {
 }
 
 /// Number of messages that the settlements cover. Each range counts as at most the number that a consumer can hold.
-pub(super) fn covered_messages(given: &[v1::Settlement]) -> u64 {
+pub(super) fn covered_messages(requested: &[v1::Settlement]) -> u64 {
     let held_max = u64::from(Limits::default().credit_max);
-    given.iter().map(|one| one.last.saturating_sub(one.first).saturating_add(1).min(held_max)).sum()
+    requested.iter().map(|one| one.last.saturating_sub(one.first).saturating_add(1).min(held_max)).sum()
 }
 
 /// Converts the shard's answer to the response to a settle request.
@@ -102,19 +105,20 @@ mod tests {
 
     #[test]
     fn covered_messages_are_capped_at_the_maximum_credit() {
-        let given = [one(5, 9, v1::Verdict::Ack), one(0, u64::MAX, v1::Verdict::Extend)];
-        assert_eq!(covered_messages(&given), 5 + 10_000);
+        let requested = [one(5, 9, v1::Verdict::Ack), one(0, u64::MAX, v1::Verdict::Extend)];
+        assert_eq!(covered_messages(&requested), 5 + 10_000);
     }
 
     #[test]
     fn invalid_settlements_are_refused() {
-        let reason = |given: &[v1::Settlement]| settlements(given).map_err(|r| r.reason);
+        let reason = |requested: &[v1::Settlement]| settlements(requested).map_err(|r| r.reason);
         assert_eq!(reason(&[]), Err(Reason::InvalidArgument));
         assert_eq!(reason(&[one(2, 1, v1::Verdict::Ack)]), Err(Reason::InvalidArgument));
         assert_eq!(reason(&[one(1, 2, v1::Verdict::Unspecified)]), Err(Reason::InvalidArgument));
         assert_eq!(reason(&vec![one(1, 1, v1::Verdict::Ack); 10_001]), Err(Reason::LimitReached));
-        let verdict =
-            |given: v1::Settlement| settlements(&[given]).map(|all| all[0].verdict).map_err(|r| r.reason);
+        let verdict = |requested: v1::Settlement| {
+            settlements(&[requested]).map(|all| all[0].verdict).map_err(|r| r.reason)
+        };
         assert_eq!(verdict(one(1, 2, v1::Verdict::Nack)), Ok(Verdict::Nack));
         assert_eq!(verdict(one(1, 2, v1::Verdict::Extend)), Ok(Verdict::Extend));
         let delayed = |ms, verdict| v1::Settlement { delay_ms: Some(ms), ..one(1, 2, verdict) };

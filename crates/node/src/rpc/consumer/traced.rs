@@ -17,19 +17,19 @@ pub(super) struct TracedMessages(BTreeMap<u64, TraceParent>);
 
 impl TracedMessages {
     /// Records a delivery span for each traced message, and remembers the message for its settle span.
-    pub(super) fn deliver(&mut self, gateway: &Gateway, first_position: u64, piece: &MessageRun) {
+    pub(super) fn deliver(&mut self, gateway: &Gateway, first_position: u64, message_run: &MessageRun) {
         let traces = gateway.traces();
         if traces.is_off() {
             return;
         }
-        for (position, message) in (first_position..).zip(&piece.run.messages) {
+        for (position, message) in (first_position..).zip(&message_run.run.messages) {
             let Some(parent) = traces.sampled_parent(message) else { continue };
             if let Some(mut span) = traces.begin(Kind::Deliver, parent) {
-                span.backdate(Millis::new(piece.run.timestamp_ms));
-                span.set_str("messaging.destination.name", &piece.run.topic);
+                span.backdate(Millis::new(message_run.run.timestamp_ms));
+                span.set_str("messaging.destination.name", &message_run.run.topic);
                 span.set_u64(
                     "messaging.message.offset",
-                    piece.run.first_offset + (position - first_position),
+                    message_run.run.first_offset + (position - first_position),
                 );
             }
             if self.0.len() < TRACKED_MAX {
@@ -39,12 +39,14 @@ impl TracedMessages {
     }
 
     /// Starts a settle span for each traced message that the settlements cover.
-    pub(super) fn settle(&mut self, gateway: &Gateway, given: &[v1::Settlement]) -> Spans {
+    pub(super) fn settle(&mut self, gateway: &Gateway, settlements: &[v1::Settlement]) -> Spans {
         let mut spans = Spans::default();
         if self.0.is_empty() {
             return spans;
         }
-        for settlement in given.iter().filter(|s| s.first <= s.last && s.verdict() != v1::Verdict::Extend) {
+        for settlement in
+            settlements.iter().filter(|s| s.first <= s.last && s.verdict() != v1::Verdict::Extend)
+        {
             let positions: Vec<u64> =
                 self.0.range(settlement.first..=settlement.last).map(|(position, _)| *position).collect();
             for position in positions {

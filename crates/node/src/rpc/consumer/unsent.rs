@@ -2,7 +2,8 @@
 
 use quorate_machine::{LeaseRun, Settlement, Verdict};
 
-/// Settlements that extend the leases of all unsent messages. `sent` is the number of granted messages that were sent.
+/// Settlements that extend the leases of all unsent messages. A consumer's leased messages are numbered in order
+/// (`granted_before` is the number of a run's first message), and the first `sent` of them were sent.
 pub(super) fn extensions(leases: &[LeaseRun], sent: u64) -> Vec<Settlement> {
     let extension = |run: &LeaseRun| {
         let skipped = sent.saturating_sub(run.granted_before);

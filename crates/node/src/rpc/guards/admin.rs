@@ -20,32 +20,40 @@ fn topic<'a>(
 }
 
 /// Permissions to create a subscription, which consumes its bound topics and publishes to its dead-letter topic.
-fn subscription(m: &v1::CreateSubscriptionRequest) -> Vec<Requirement<'_>> {
-    let dead_letters =
-        m.config.as_ref().map(|config| config.dead_letter_topic.as_str()).filter(|name| !name.is_empty());
-    let dead_letters = dead_letters.map(|topic| OnName(Publish, &m.namespace, topic));
-    let reads = m.bindings.iter().map(|binding| OnName(Consume, &m.namespace, &binding.topic));
-    [OnName(Configure, &m.namespace, &m.subscription)].into_iter().chain(dead_letters).chain(reads).collect()
+fn subscription(request: &v1::CreateSubscriptionRequest) -> Vec<Requirement<'_>> {
+    let dead_letters = request
+        .config
+        .as_ref()
+        .map(|config| config.dead_letter_topic.as_str())
+        .filter(|name| !name.is_empty());
+    let dead_letters = dead_letters.map(|topic| OnName(Publish, &request.namespace, topic));
+    let reads = request.bindings.iter().map(|binding| OnName(Consume, &request.namespace, &binding.topic));
+    [OnName(Configure, &request.namespace, &request.subscription)]
+        .into_iter()
+        .chain(dead_letters)
+        .chain(reads)
+        .collect()
 }
 
 /// A new dead-letter topic receives messages of the subscription, so the caller must be allowed to consume them.
-fn configure_subscription(m: &v1::ConfigureSubscriptionRequest) -> Vec<Requirement<'_>> {
-    let mut needs = vec![OnName(Configure, &m.namespace, &m.subscription)];
-    if let Some(config) = m.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
+fn configure_subscription(request: &v1::ConfigureSubscriptionRequest) -> Vec<Requirement<'_>> {
+    let mut needs = vec![OnName(Configure, &request.namespace, &request.subscription)];
+    if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
         needs.extend([
-            OnName(Consume, &m.namespace, &m.subscription),
-            OnName(Publish, &m.namespace, &config.dead_letter_topic),
+            OnName(Consume, &request.namespace, &request.subscription),
+            OnName(Publish, &request.namespace, &config.dead_letter_topic),
         ]);
     }
     needs
 }
 
-/// A redrive to origin can send messages to any subscription of the namespace, and only the shard knows which ones.
-fn redrive(m: &v1::RedriveDeadLettersRequest) -> Requirement<'_> {
-    if m.to_origin {
-        OnAllNames(Configure, &m.namespace)
+/// A redrive to origin returns dead letters to the subscriptions in which they failed. These can be any subscriptions
+/// of the namespace, and only the shard knows which ones.
+fn redrive(request: &v1::RedriveDeadLettersRequest) -> Requirement<'_> {
+    if request.to_origin {
+        OnAllNames(Configure, &request.namespace)
     } else {
-        OnName(Configure, &m.namespace, &m.subscription)
+        OnName(Configure, &request.namespace, &request.subscription)
     }
 }
 
@@ -57,17 +65,17 @@ fn topic_binding_names(binding: Option<&v1::TopicBinding>) -> (&str, &str) {
     binding.map_or(("", ""), |binding| (&binding.from, &binding.to))
 }
 
-fn bind(m: &v1::BindRequest) -> [Requirement<'_>; 2] {
-    let (topic, subscription) = binding_names(m.binding.as_ref());
-    [OnName(Configure, &m.namespace, subscription), OnName(Consume, &m.namespace, topic)]
+fn bind(request: &v1::BindRequest) -> [Requirement<'_>; 2] {
+    let (topic, subscription) = binding_names(request.binding.as_ref());
+    [OnName(Configure, &request.namespace, subscription), OnName(Consume, &request.namespace, topic)]
 }
 
-fn bind_topic(m: &v1::BindTopicRequest) -> [Requirement<'_>; 3] {
-    let (from, to) = topic_binding_names(m.binding.as_ref());
+fn bind_topic(request: &v1::BindTopicRequest) -> [Requirement<'_>; 3] {
+    let (from, to) = topic_binding_names(request.binding.as_ref());
     [
-        OnName(Configure, &m.namespace, from),
-        OnName(Consume, &m.namespace, from),
-        OnName(Publish, &m.namespace, to),
+        OnName(Configure, &request.namespace, from),
+        OnName(Consume, &request.namespace, from),
+        OnName(Publish, &request.namespace, to),
     ]
 }
 

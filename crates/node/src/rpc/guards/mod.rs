@@ -53,7 +53,9 @@ static DENIED_LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// An administrative action, which is logged with the target `audit`.
 struct AuditEvent {
+    /// The name of the method.
     act: &'static str,
+    /// The object of the action, such as a topic or a user.
     on: String,
     caller: Caller,
     remote: Option<std::net::SocketAddr>,
@@ -95,19 +97,19 @@ async fn guard<T>(
     act: Option<AuditEvent>,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    let done = match checked {
+    let result = match checked {
         Ok(()) => call.await,
         Err(status) => Err(status),
     };
     if let Some(act) = act {
-        act.log_outcome(&done);
+        act.log_outcome(&result);
     }
-    done
+    result
 }
 
-/// Implements a service trait for [`Guarded`]. Each entry has the form `method(Request) -> Response: |message| needs,
-/// on;`. `needs` lists the required permissions. `on` is the object for the audit log, or `None` if the call is not
-/// logged.
+/// Implements a service trait for [`Guarded`]. The braces hold handwritten items. Each entry after them has the form
+/// `method(Request) -> Response: |message| needs, on;`. `needs` lists the required permissions. `on` is the object for
+/// the audit log, or `None` if the call is not logged.
 macro_rules! guarded {
     ($trait:ident for $service:ty; { $($more:tt)* } $($method:ident($request:ident) -> $response:ident: |$message:ident| $needs:expr, $on:expr;)*) => {
         #[tonic::async_trait]

@@ -17,7 +17,7 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 /// Roughly the memory of an idle call: its task, its headers and its state in `h2` and tonic.
-const CALL_BYTES: usize = 8 << 10;
+pub(super) const CALL_BYTES: usize = 8 << 10;
 
 /// Runs a call until its response is complete or the client cancels it.
 pub(super) async fn serve(
@@ -26,7 +26,6 @@ pub(super) async fn serve(
     respond: SendResponse<Chunk>,
     admission: Arc<Admission>,
 ) {
-    let _charge = admission.charge(CALL_BYTES);
     let (head, stream) = request.into_parts();
     let (body, receive) = request_body::split(stream, head.uri.path(), &admission);
     let receive = async {
@@ -36,7 +35,8 @@ pub(super) async fn serve(
     let request = Request::from_parts(head, Body::new(body));
     let answered = tokio::select! {
         biased;
-        // Stop at once: the calls of an evicted connection no longer count against the memory limit.
+        // Stop at once: the connection is being closed to make room for others, and its calls no longer count against
+        // the memory limit.
         () = admission.evicted() => return,
         never = receive => never,
         answered = answer(services, request, respond, &admission) => answered,

@@ -30,7 +30,8 @@ const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// needs fewer than ten.
 const HEADERS_MAX: usize = 64;
 
-/// After this many calls an anonymous client is asked to reconnect, before it reaches the allowance of the [`Gate`].
+/// After this many calls an anonymous client is asked to reconnect, before it uses up the bytes that the [`Gate`]
+/// allows it to send.
 const ANONYMOUS_CALLS_MAX: usize = 8;
 /// Maximum number of concurrent calls on an anonymous connection: one `Watch` and one `Check` of the health service.
 const ANONYMOUS_OPEN_CALLS_MAX: usize = 2;
@@ -96,7 +97,7 @@ impl Client {
             .initial_connection_window_size(options.connection_window_bytes)
             .handshake::<_, Chunk>(gate)
             .await?;
-        let mut dead = pin!(keep_alive(http2.ping_pong(), &self.admission, &options));
+        let mut unresponsive = pin!(keep_alive(http2.ping_pong(), &self.admission, &options));
         let mut closing = pin!(self.closing(&exhausted).fuse());
         let mut lingered = pin!(self.lingered(&exhausted));
         let mut anonymous_calls = 0;
@@ -112,7 +113,7 @@ impl Client {
                     continue;
                 }
                 () = &mut lingered => return Ok(()),
-                () = &mut dead => return Ok(()),
+                () = &mut unresponsive => return Ok(()),
             };
             // The connection is not read while this waits for a password check.
             self.start_call(request, respond).await;
@@ -154,7 +155,8 @@ impl Client {
             return;
         }
         let (services, admission) = (self.server.services.clone(), Arc::clone(&self.admission));
-        let open_call = Arc::clone(&self.open_calls);
+        // Charged here, because the task may wait for its turn.
+        let open_call = (Arc::clone(&self.open_calls), admission.charge(call::CALL_BYTES));
         spawn_for_client(Some(Arc::clone(&admission)), async move {
             call::serve(services, request, respond, admission).await;
             drop(open_call);

@@ -21,22 +21,25 @@ const QUEUED_FRAME_BYTES: usize = 256;
 
 /// The length of the connection preface (RFC 9113 §3.4).
 const PREFACE_BYTES: usize = 24;
-/// A frame starts with its length, type, flags and stream (RFC 9113 §4.1).
+/// The length of a frame's *head*: its length, type, flags and stream (RFC 9113 §4.1).
 const HEAD_BYTES: usize = 9;
+// Three frame types and one flag (RFC 9113 §6).
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const PUSH_PROMISE: u8 = 5;
 const END_HEADERS: u8 = 4;
 
+/// Wraps the connection that `h2` reads, and withholds frames while the client is anonymous.
 pub(super) struct Gate {
     connection: Connection,
     admission: Arc<Admission>,
     /// Cancelled when a frame does not fit the allowance. The gate then reads nothing more.
     exhausted: CancellationToken,
-    allowance: usize,
+    allowance_bytes: usize,
     head: [u8; HEAD_BYTES],
     state: State,
-    /// The largest buffer that `h2` has offered since the connection was established. It keeps this buffer, which can hold a frame.
+    /// Accounts for the largest buffer that `h2` has read into since the connection was established. `h2` keeps this
+    /// buffer, which can hold a frame.
     read_buffer: Option<Charge>,
 }
 
@@ -64,7 +67,7 @@ impl Gate {
             connection,
             admission,
             exhausted,
-            allowance: ALLOWANCE_BYTES,
+            allowance_bytes: ALLOWANCE_BYTES,
             head: [0; HEAD_BYTES],
             state,
             read_buffer: None,
@@ -84,8 +87,10 @@ impl Gate {
             return false;
         }
         let overhead = if [DATA, HEADERS].contains(&kind) { QUEUED_FRAME_BYTES } else { HEAD_BYTES };
-        let Some(left) = self.allowance.checked_sub(overhead + self.payload_bytes()) else { return false };
-        self.allowance = left;
+        let Some(remaining_bytes) = self.allowance_bytes.checked_sub(overhead + self.payload_bytes()) else {
+            return false;
+        };
+        self.allowance_bytes = remaining_bytes;
         true
     }
 }
@@ -134,12 +139,13 @@ impl AsyncRead for Gate {
                     return Poll::Pending;
                 }
                 State::PassingPayload(0) => State::ReadingHead(0),
-                State::PassingPayload(left) => {
-                    let mut part = ReadBuf::new(buf.initialize_unfilled_to(left.min(buf.remaining())));
+                State::PassingPayload(remaining_bytes) => {
+                    let mut part =
+                        ReadBuf::new(buf.initialize_unfilled_to(remaining_bytes.min(buf.remaining())));
                     ready!(Pin::new(&mut gate.connection).poll_read(cx, &mut part))?;
                     let count = part.filled().len();
                     buf.advance(count);
-                    gate.state = State::PassingPayload(left - count);
+                    gate.state = State::PassingPayload(remaining_bytes - count);
                     return Poll::Ready(Ok(()));
                 }
             };

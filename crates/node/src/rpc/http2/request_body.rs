@@ -99,7 +99,7 @@ pub(super) struct RequestBody {
     partial_message: Charge,
     /// The size of tonic's buffer, which grows to the largest message and never shrinks.
     buffer_bytes: usize,
-    /// The rest of tonic's buffer.
+    /// The part of tonic's buffer that is currently unused.
     spare_buffer: Charge,
 }
 
@@ -108,19 +108,19 @@ impl RequestBody {
     fn account_for_chunk(&mut self, chunk: &[u8]) {
         // This fails only if the stream is closed, and then `h2` has reopened the window itself.
         drop(self.flow_control.release_capacity(chunk.len()));
-        let buffered = self.message.received + chunk.len();
+        let buffered = self.message.received_bytes + chunk.len();
         self.message.advance(chunk);
-        if self.is_streaming && self.message.received < buffered {
+        if self.is_streaming && self.message.received_bytes < buffered {
             self.deadline = None;
         }
         self.buffer_bytes = self.buffer_bytes.max(buffered);
-        self.spare_buffer.set(self.buffer_bytes - self.message.received);
-        self.partial_message.set(self.message.received);
+        self.spare_buffer.set(self.buffer_bytes - self.message.received_bytes);
+        self.partial_message.set(self.message.received_bytes);
     }
 
     /// Ready when the service has waited too long for the rest of a request.
     fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
-        if self.is_streaming && self.message.received == 0 {
+        if self.is_streaming && self.message.received_bytes == 0 {
             return Poll::Pending;
         }
         ready!(self.deadline.get_or_insert_with(|| Box::pin(sleep(RECEIVE_TIMEOUT))).as_mut().poll(cx));
@@ -164,29 +164,29 @@ const PREFIX_BYTES: usize = 5;
 struct MessageProgress {
     prefix: [u8; PREFIX_BYTES],
     /// Bytes of the current message so far, including its prefix. 0 between messages.
-    received: usize,
+    received_bytes: usize,
 }
 
 impl MessageProgress {
     fn advance(&mut self, mut chunk: &[u8]) {
         while let Some(first) = chunk.first() {
-            let count = match self.prefix.get_mut(self.received) {
+            let count = match self.prefix.get_mut(self.received_bytes) {
                 Some(byte) => {
                     *byte = *first;
                     1
                 }
-                None => chunk.len().min(self.total() - self.received),
+                None => chunk.len().min(self.total_bytes() - self.received_bytes),
             };
-            self.received += count;
+            self.received_bytes += count;
             chunk = &chunk[count..];
-            if self.received >= PREFIX_BYTES && self.received == self.total() {
-                self.received = 0;
+            if self.received_bytes >= PREFIX_BYTES && self.received_bytes == self.total_bytes() {
+                self.received_bytes = 0;
             }
         }
     }
 
     /// The size of the current message with its prefix, once the prefix is complete.
-    fn total(&self) -> usize {
+    fn total_bytes(&self) -> usize {
         let [_, length @ ..] = self.prefix;
         PREFIX_BYTES.saturating_add(u32::from_be_bytes(length) as usize)
     }
@@ -202,9 +202,9 @@ mod tests {
         for size in 1..=body.len() {
             let mut progress = MessageProgress::default();
             body.chunks(size).for_each(|chunk| progress.advance(chunk));
-            assert_eq!(progress.received, 6, "chunks of {size} bytes");
+            assert_eq!(progress.received_bytes, 6, "chunks of {size} bytes");
             progress.advance(b"e");
-            assert_eq!(progress.received, 0, "chunks of {size} bytes");
+            assert_eq!(progress.received_bytes, 0, "chunks of {size} bytes");
         }
     }
 }

@@ -68,8 +68,8 @@ fn accept(port: &Arc<ConnectionTable>) -> DuplexStream {
     let (client, socket) = tokio::io::duplex(64 << 10);
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let incoming = Box::pin(futures::stream::iter([Ok(Connection::new(socket, address))]));
-    let bound = quorate_wire::Listener { address, incoming };
-    let port = crate::net::Port { bound, tls: None, admissions: Arc::clone(port) };
+    let listener = quorate_wire::Listener { address, incoming };
+    let port = crate::net::Port { listener, tls: None, connection_table: Arc::clone(port) };
     let routes = Routes::from(axum::Router::new().fallback(read_all));
     let server = ClientServer::new(routes, None, CancellationToken::new());
     tokio::spawn(

@@ -1,5 +1,6 @@
-//! The leader's side of `Peers.Forward`: receives operations from other nodes' gateways, submits them to the batcher
-//! and streams the results back.
+//! The leader's side of `Peers.Forward`: receives operations from other nodes, submits them to the group's [`Batcher`],
+//! which packs them into log entries, and streams the results back. An operation arrives as an *envelope* (the
+//! operation with its session and sequence number) and a *fragment* (its message payloads).
 
 use super::check_link;
 use crate::cluster::state::ClusterState;
@@ -14,8 +15,8 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 use tonic::{Status, Streaming};
 
-/// Maximum number of operations per stream that are unanswered or whose answer is not yet written. Higher than a
-/// forwarder's own limit.
+/// Maximum number of operations per stream that are unanswered or whose answer is not yet written. Higher than the
+/// sending node's own limit.
 const IN_FLIGHT_MAX: usize = 16_384;
 
 /// The responses of a forward stream.
@@ -27,21 +28,21 @@ pub(crate) fn forward(
     state: ClusterState,
     requests: Streaming<ForwardRequest>,
 ) -> ForwardStream {
-    let (answers, answered) = mpsc::unbounded_channel();
-    let (end, ended) = mpsc::channel(1);
-    tokio::spawn(receive_operations(gateway, state, requests, answers, end));
-    Box::pin(futures::stream::unfold((answered, ended), next_response))
+    let (answers, answer_rx) = mpsc::unbounded_channel();
+    let (end_tx, end_rx) = mpsc::channel(1);
+    tokio::spawn(receive_operations(gateway, state, requests, answers, end_tx));
+    Box::pin(futures::stream::unfold((answer_rx, end_rx), next_response))
 }
 
 /// The state of the response stream: the channel of answers, and the channel of the status that ends the stream.
 type ResponseState = (mpsc::UnboundedReceiver<LinkResponse>, mpsc::Receiver<Status>);
 
 async fn next_response(
-    (mut answered, mut ended): ResponseState,
+    (mut answer_rx, mut end_rx): ResponseState,
 ) -> Option<(Result<ForwardResponse, Status>, ResponseState)> {
     tokio::select! {
         biased;
-        answer = answered.recv() => {
+        answer = answer_rx.recv() => {
             let LinkResponse { id, outcome, window_permit, .. } = answer?;
             // The answer is about to be written, so release its permit for the next operation.
             drop(window_permit);
@@ -49,13 +50,13 @@ async fn next_response(
                 Outcome::Replied(reply) => forward_response::Outcome::Reply(entry::encode_reply(&reply)),
                 Outcome::Retry(refusal) => forward_response::Outcome::Error(forward_error(&refusal, None)),
             };
-            Some((Ok(ForwardResponse { id, outcome: Some(outcome) }), (answered, ended)))
+            Some((Ok(ForwardResponse { id, outcome: Some(outcome) }), (answer_rx, end_rx)))
         }
-        Some(status) = ended.recv() => {
+        Some(status) = end_rx.recv() => {
             // The gateway resends all unanswered operations when it sees the stream end.
-            answered.close();
-            while answered.try_recv().is_ok() {}
-            Some((Err(status), (answered, ended)))
+            answer_rx.close();
+            while answer_rx.try_recv().is_ok() {}
+            Some((Err(status), (answer_rx, end_rx)))
         }
     }
 }
@@ -66,18 +67,18 @@ async fn receive_operations(
     state: ClusterState,
     mut requests: Streaming<ForwardRequest>,
     answers: mpsc::UnboundedSender<LinkResponse>,
-    end: mpsc::Sender<Status>,
+    end_tx: mpsc::Sender<Status>,
 ) {
     let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-    let (queue, queued) = mpsc::channel(IN_FLIGHT_MAX);
-    tokio::spawn(submit(queued, answers.clone()));
+    let (queue, queue_rx) = mpsc::channel(IN_FLIGHT_MAX);
+    tokio::spawn(submit(queue_rx, answers.clone()));
     let mut is_first = true;
     loop {
-        let room = tokio::select! {
+        let permit = tokio::select! {
             biased;
             () = answers.closed() => return,
-            room = Arc::clone(&permits).acquire_owned() => match room {
-                Ok(room) => room,
+            permit = Arc::clone(&permits).acquire_owned() => match permit {
+                Ok(permit) => permit,
                 Err(_) => return,
             },
         };
@@ -86,7 +87,7 @@ async fn receive_operations(
             () = answers.closed() => return,
             () = gateway.stopping().cancelled() => {
                 let refusal = Refusal::new(Reason::Unavailable, "the node is stopping");
-                drop(end.try_send(status_of(&refusal)));
+                drop(end_tx.try_send(status_of(&refusal)));
                 return;
             }
             request = requests.message() => match request {
@@ -96,13 +97,13 @@ async fn receive_operations(
             },
         };
         let reply =
-            ReplyTo::Link { link: 0, id: request.id, answers: answers.clone(), window_permit: Some(room) };
-        // Only the first request of a stream has a link.
+            ReplyTo::Link { link: 0, id: request.id, answers: answers.clone(), window_permit: Some(permit) };
+        // Only the first request of a stream has a link, which names the sender and the intended receiver.
         let checked =
             if is_first { check_link(&gateway, &state, request.link.as_ref()).map(drop) } else { Ok(()) };
         is_first = false;
         if let Err(refusal) = checked.and_then(|()| accept(&gateway, &queue, request, reply)) {
-            drop(end.try_send(status_of(&refusal)));
+            drop(end_tx.try_send(status_of(&refusal)));
             return;
         }
     }
@@ -112,10 +113,10 @@ async fn receive_operations(
 /// instead of in HTTP/2 buffers, because heartbeats and other groups' operations share the connection. The queue is
 /// bounded by `IN_FLIGHT_MAX`.
 async fn submit(
-    mut queued: mpsc::Receiver<(Batcher, Submission)>,
+    mut queue_rx: mpsc::Receiver<(Batcher, Submission)>,
     answers: mpsc::UnboundedSender<LinkResponse>,
 ) {
-    while let Some((batcher, submission)) = queued.recv().await {
+    while let Some((batcher, submission)) = queue_rx.recv().await {
         tokio::select! {
             biased;
             // The stream has ended. The peer resends the remaining operations on a new stream.
@@ -136,11 +137,11 @@ fn accept(
         .map_err(|error| Refusal::invalid(format!("cannot decode a peer's operation: {error}")))?;
     check_operation(&envelope, &request.fragment)?;
     match gateway.local_group(GroupId::new(request.group)) {
-        Ok(running) => {
+        Ok(local_group) => {
             let submission = Submission { envelope, fragment: request.fragment.into(), reply };
             // Cannot fail: each queued operation holds a permit, and the queue has a slot for every permit.
             let full = || Refusal::new(Reason::Overloaded, "the stream has too many operations in flight");
-            queue.try_send((running.batcher, submission)).map_err(|_| full())?;
+            queue.try_send((local_group.batcher, submission)).map_err(|_| full())?;
         }
         Err(refusal) => reply.send(Outcome::Retry(refusal)),
     }
@@ -163,13 +164,13 @@ pub(crate) fn check_operation(envelope: &Envelope, fragment: &bytes::Bytes) -> R
     }
     let mut rest = fragment.clone();
     for publish in envelope.op.publishes() {
-        let own = rest.split_to(rest.len().min(publish.fragment_bytes as usize));
-        if own.is_empty() {
+        let publish_fragment = rest.split_to(rest.len().min(publish.fragment_bytes as usize));
+        if publish_fragment.is_empty() {
             continue;
         }
         let count = u32::try_from(publish.count())
             .map_err(|_| Refusal::invalid("the publish has too many messages"))?;
-        block::bodies(&own, 0, 0, count).map_err(Refusal::invalid)?;
+        block::bodies(&publish_fragment, 0, 0, count).map_err(Refusal::invalid)?;
     }
     Ok(())
 }

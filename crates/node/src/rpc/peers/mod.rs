@@ -1,5 +1,5 @@
 //! `quorate.peer.v1.Peers`: all calls between nodes other than Raft, such as registration, heartbeats and forwarded
-//! operations.
+//! operations. Most requests carry a *link*, which names the cluster, the sender and the intended receiver.
 
 pub(super) mod forward;
 
@@ -28,7 +28,7 @@ use tonic::{Request, Response, Status, Streaming};
 #[derive(Clone)]
 pub(crate) struct PeersService {
     me: NodeRecord,
-    list: Arc<PeerList>,
+    peer_list: Arc<PeerList>,
     /// The node's identity. It is set as soon as it names a cluster, long before the node serves, so that a peer that
     /// asks in between does not mistake this node for an empty one.
     identity: Arc<OnceLock<Identity>>,
@@ -48,8 +48,8 @@ pub(crate) struct Serving {
 
 impl PeersService {
     /// Creates a service that answers only `Identify` until [`Self::serve`] is called.
-    pub(crate) fn new(me: NodeRecord, list: PeerList) -> Self {
-        Self { me, list: Arc::new(list), identity: Arc::default(), serving: Arc::default() }
+    pub(crate) fn new(me: NodeRecord, peer_list: PeerList) -> Self {
+        Self { me, peer_list: Arc::new(peer_list), identity: Arc::default(), serving: Arc::default() }
     }
 
     /// Makes `Identify` report this node's cluster, if the identity names one.
@@ -81,7 +81,7 @@ impl PeersService {
 }
 
 /// Checks that a call is addressed to this cluster and this incarnation of the node, and is not from a removed node.
-/// Returns the calling node.
+/// Returns the calling node, or node 0 if the link names none.
 fn check_link(gateway: &Gateway, state: &ClusterState, link: Option<&peer::Link>) -> Result<NodeId, Refusal> {
     let link = link.ok_or_else(|| Refusal::invalid("the request has no link"))?;
     let (cluster, me) = (gateway.cluster(), gateway.me());
@@ -112,18 +112,18 @@ impl Peers for PeersService {
         &self,
         _: Request<peer::IdentifyRequest>,
     ) -> Result<Response<peer::IdentifyResponse>, Status> {
-        let known = peer::IdentifyResponse {
+        let base_response = peer::IdentifyResponse {
             self_: Some(record_to_proto(&self.me)),
-            configured_peers: format_peer_list(&self.list),
+            configured_peers: format_peer_list(&self.peer_list),
             ..peer::IdentifyResponse::default()
         };
         Ok(Response::new(match self.identity.get() {
-            None => known,
+            None => base_response,
             Some(identity) => peer::IdentifyResponse {
                 cluster_id: identity.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
                 first_members: identity.first.iter().map(record_to_proto).collect(),
                 former_cluster_ids: identity.former_clusters.iter().map(ToString::to_string).collect(),
-                ..known
+                ..base_response
             },
         }))
     }
@@ -179,9 +179,10 @@ impl Peers for PeersService {
         simulation::record(|| Fact::HeartbeatReceived { by: self.me.node, node: from });
         let (disk, memory, slow) = (request.disk_low, request.memory_high, request.disk_slow);
         serving.pressure.record_node(from, Shortage { disk, memory, slow });
-        let asked = request.groups.iter().filter_map(|g| serving.registry.group(GroupId::new(g.group)));
+        let requested_groups =
+            request.groups.iter().filter_map(|g| serving.registry.group(GroupId::new(g.group)));
         Ok(Response::new(peer::HeartbeatResponse {
-            led: asked.filter_map(|group| led_group(serving, &group, from)).collect(),
+            led: requested_groups.filter_map(|group| led_group(serving, &group, from)).collect(),
             clock_ms: serving.leader_clock.wall().get(),
         }))
     }
@@ -241,9 +242,9 @@ impl Peers for PeersService {
         let request = request.into_inner();
         let (serving, _) = self.admit(request.link.as_ref())?;
         let unknown = || refuse(Reason::Upgrading, "this node does not support the query");
-        let about = request.target.ok_or_else(unknown)?;
+        let target = request.target.ok_or_else(unknown)?;
         let gateway = &serving.gateway;
-        let response = gateway.query_local(GroupId::new(request.group), &about, gateway.deadline()).await;
+        let response = gateway.query_local(GroupId::new(request.group), &target, gateway.deadline()).await;
         response.map(Response::new).map_err(|r| status_of(&r))
     }
 
@@ -264,7 +265,7 @@ fn led_group(serving: &Serving, group: &Group, from: NodeId) -> Option<peer::Led
     if !members.voters.iter().chain(&members.learners).any(|member| member.node == from) {
         return None;
     }
-    let shortage = serving.pressure.blocks_publishes(serving.gateway.me().node, group);
+    let shortage = serving.pressure.shortage_as_leader(serving.gateway.me().node, group);
     has_fresh_quorum(group, serving.gateway.liveness().session_timeout()).then(|| peer::LedGroup {
         group: group.id().get(),
         term: leadership.term,
@@ -277,10 +278,10 @@ fn led_group(serving: &Serving, group: &Group, from: NodeId) -> Option<peer::Led
 
 fn placements(state: &ClusterState) -> Vec<peer::Placement> {
     let placements = state.read(|s| s.groups()).unwrap_or_default();
-    let message = |p: &quorate_machine::Placement| peer::Placement {
+    let to_proto = |p: &quorate_machine::Placement| peer::Placement {
         group: p.group.get(),
         first_voters: p.initial_voters.iter().map(|v| quorate_wire::member(*v)).collect(),
         nodes: p.nodes.iter().map(|n| n.get()).collect(),
     };
-    placements.iter().map(message).collect()
+    placements.iter().map(to_proto).collect()
 }

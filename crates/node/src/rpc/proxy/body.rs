@@ -17,13 +17,13 @@ pub(super) struct PeekableBody {
     /// The peeked bytes, in one buffer. Keeping the original chunks could cost far more memory than their content.
     peeked: Bytes,
     /// The trailers or error that ended peeking, if any.
-    last: Option<Result<Frame<Bytes>, Status>>,
+    final_frame: Option<Result<Frame<Bytes>, Status>>,
     rest: Body,
 }
 
 impl PeekableBody {
     pub(super) fn new(rest: Body) -> Self {
-        Self { peeked: Bytes::new(), last: None, rest }
+        Self { peeked: Bytes::new(), final_frame: None, rest }
     }
 
     /// The first message, without its prefix. `None` if it is missing, too large or compressed; the service that
@@ -45,11 +45,11 @@ impl PeekableBody {
             match poll_fn(|cx| Pin::new(&mut self.rest).poll_frame(cx)).await?.map(Frame::into_data) {
                 Ok(Ok(data)) => bytes.extend_from_slice(&data),
                 Ok(Err(frame)) => {
-                    self.last = Some(Ok(frame));
+                    self.final_frame = Some(Ok(frame));
                     return None;
                 }
                 Err(status) => {
-                    self.last = Some(Err(status));
+                    self.final_frame = Some(Err(status));
                     return None;
                 }
             }
@@ -77,8 +77,8 @@ impl HttpBody for PeekableBody {
         if !self.peeked.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.peeked)))));
         }
-        if let Some(last) = self.last.take() {
-            return Poll::Ready(Some(last));
+        if let Some(final_frame) = self.final_frame.take() {
+            return Poll::Ready(Some(final_frame));
         }
         Pin::new(&mut self.rest).poll_frame(cx).map_err(|status| match status.code() {
             Code::Unknown => Status::new(Code::Unavailable, status.message()),
@@ -87,11 +87,11 @@ impl HttpBody for PeekableBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.peeked.is_empty() && self.last.is_none() && self.rest.is_end_stream()
+        self.peeked.is_empty() && self.final_frame.is_none() && self.rest.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.peeked.is_empty() && self.last.is_none() {
+        if self.peeked.is_empty() && self.final_frame.is_none() {
             self.rest.size_hint()
         } else {
             SizeHint::default()

@@ -30,7 +30,7 @@ fn fuzz_place() {
         let path = format!("/quorate.v1.{}", source.choose(&PATHS).unwrap());
         let mut message = source.protobuf_message(|bytes| v1::PublishRequest::decode(bytes).is_ok());
         seen.count_valid();
-        if source.flip() {
+        if source.boolean() {
             source.damage(&mut message);
         }
         let target = parser_for(&path).and_then(|parse| parse(&message));
@@ -83,7 +83,7 @@ fn fuzz_first_message() {
         bytes.extend(&message);
         bytes.extend(source.bytes(9));
         seen.count_valid();
-        let is_intact = source.flip();
+        let is_intact = source.boolean();
         if !is_intact {
             source.damage(&mut bytes);
         }

@@ -90,13 +90,13 @@ impl Target {
     pub(super) fn groups(&self, state: &ClusterState) -> Option<Vec<GroupId>> {
         let name = if self.namespace.is_empty() { NamespaceName::DEFAULT } else { &self.namespace };
         let name = NamespaceName::parse(name).ok()?;
-        let all = state.read(|system| system.namespace(&name))??.groups;
+        let groups = state.read(|system| system.namespace(&name))??.groups;
         if self.session != 0 {
-            return Some(vec![group_of(self.session)]).filter(|of| all.contains(&of[0]));
+            return Some(vec![group_of(self.session)]).filter(|of| groups.contains(&of[0]));
         }
         match self.shard {
-            Some(shard) => all.get(shard as usize).map(|group| vec![*group]),
-            None => Some(all),
+            Some(shard) => groups.get(shard as usize).map(|group| vec![*group]),
+            None => Some(groups),
         }
     }
 }

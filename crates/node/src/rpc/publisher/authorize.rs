@@ -44,7 +44,7 @@ impl Pipeline {
         request: &v1::PublishRequest,
         info: &RequestInfo,
     ) -> Result<Denied, NotAuthorized> {
-        let give_up_at = match self.call {
+        let deadline = match self.call {
             Call::Unary => Instant::now(),
             Call::Stream => self.gateway.deadline(),
         };
@@ -59,7 +59,7 @@ impl Pipeline {
             quotas.charge_publish(keys, info.messages, info.message_bytes)
         {
             let retry_at = Instant::now() + wait;
-            if retry_at > give_up_at {
+            if retry_at > deadline {
                 return Err((refusal, Some(wait)));
             }
             tokio::select! {
@@ -68,10 +68,11 @@ impl Pipeline {
                 () = sleep_until(retry_at) => {}
             }
         }
-        Ok(self.denied(request))
+        Ok(self.find_denied(request))
     }
 
-    /// Checks the permission for the namespace before anything counts against its quotas.
+    /// Starts counting against the quotas of the request's namespace. Checks the permission first, so that a caller
+    /// without it cannot use up these quotas.
     fn enter_namespace(&self, request: &v1::PublishRequest) -> Result<QuotaScope, Refusal> {
         self.caller.check_namespace(&request.namespace).map_err(|refusal| match refusal.reason {
             // The refused request does not use up its sequence number, and SESSION_NOT_FOUND is the only reason that
@@ -89,7 +90,7 @@ impl Pipeline {
         Ok(QuotaScope { namespace: request.namespace.clone(), keys, _open_stream: open_stream })
     }
 
-    fn denied(&mut self, request: &v1::PublishRequest) -> Denied {
+    fn find_denied(&mut self, request: &v1::PublishRequest) -> Denied {
         let caller = &mut self.caller;
         if caller.is_unrestricted() {
             return Denied::default();

@@ -27,19 +27,19 @@ fn request(source: &mut Source<'_>) -> v1::PublishRequest {
     let more = |source: &mut Source<'_>| v1::TopicMessages {
         topic: source.text().into(),
         messages: messages(source),
-        mandatory: source.flip(),
+        mandatory: source.boolean(),
     };
     let commit = source.protobuf_message(|bytes| v1::Commit::decode(bytes).is_ok());
     v1::PublishRequest {
         topic: source.text(),
         messages: messages(source),
-        extra_topics: if source.flip() {
+        extra_topics: if source.boolean() {
             (0..source.below(4)).map(|_| more(source)).collect()
         } else {
             Vec::new()
         },
         commit: if source.one_in(4) { v1::Commit::decode(&commit[..]).ok() } else { None },
-        mandatory: source.flip(),
+        mandatory: source.boolean(),
         ..Default::default()
     }
 }

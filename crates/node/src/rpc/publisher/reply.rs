@@ -30,13 +30,13 @@ impl Pending {
             Ok(Submitted { group, answer, contents }) => {
                 let reply = wait_for_answer(answer, self.deadline, group).await.reply;
                 match contents {
-                    Ok(contents) => Outcomes::of(group, reply, contents),
-                    Err(refusal) => Outcomes::of_refused(group, reply, refusal),
+                    Ok(contents) => Outcomes::from_reply(group, reply, contents),
+                    Err(refusal) => Outcomes::from_refused_request(group, reply, refusal),
                 }
             }
             Err(refusal) => Outcomes::refused(refusal),
         };
-        outcomes.count(metrics, self.arrived.elapsed());
+        outcomes.record_metrics(metrics, self.arrived.elapsed());
         self.spans.end(outcomes.first.as_ref().err());
         outcomes
     }
@@ -56,8 +56,8 @@ impl Outcomes {
         Self { first: Err(refusal), more: Vec::new(), bytes: 0 }
     }
 
-    /// The outcomes of an operation that publishes.
-    fn of(group: GroupId, reply: RenderedReply, contents: Contents) -> Self {
+    /// The outcomes of a submitted publish or commit, given the shard's reply.
+    fn from_reply(group: GroupId, reply: RenderedReply, contents: Contents) -> Self {
         match reply {
             Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded }) => {
                 let duplicate_of = duplicate.then_some(log_id);
@@ -66,14 +66,14 @@ impl Outcomes {
                 Self { first: Ok(first), more: Vec::new(), bytes: if duplicate { 0 } else { contents.bytes } }
             }
             Ok(Answer::PublishedEach { outcomes, log_id }) => {
-                Self::of_each(group, outcomes, log_id, contents)
+                Self::from_topic_outcomes(group, outcomes, log_id, contents)
             }
             Ok(Answer::Committed { appended, log_id }) if appended.is_empty() => {
                 let first = Ok(receipt(group, Appended::default(), log_id));
                 Self { first, more: Vec::new(), bytes: contents.bytes }
             }
             Ok(Answer::Committed { appended, log_id }) => {
-                Self::of_each(group, appended.into_iter().map(Ok).collect(), log_id, contents)
+                Self::from_topic_outcomes(group, appended.into_iter().map(Ok).collect(), log_id, contents)
             }
             Ok(other) => Self::refused(unexpected_answer(&other)),
             Err(refusal) => Self::refused(refusal),
@@ -82,12 +82,12 @@ impl Outcomes {
 
     /// The outcome of a request that this node refused, given the reply to the empty operation that was submitted
     /// instead.
-    fn of_refused(group: GroupId, reply: RenderedReply, refusal: Refusal) -> Self {
+    fn from_refused_request(group: GroupId, reply: RenderedReply, refusal: Refusal) -> Self {
         match reply {
             // An empty operation never succeeds. This is the result of an earlier attempt, which was stored.
-            Ok(_) => Self::of(group, reply, Contents::default()),
-            // The sequence number was not used up, or had been used before. That matters more to the client than the
-            // refusal.
+            Ok(_) => Self::from_reply(group, reply, Contents::default()),
+            // The sequence number was not used up, or had been used before. The client needs to know that more than why
+            // this node refused the request.
             Err(reply)
                 if reply.is_retryable()
                     || reply.reason.ends_session()
@@ -99,7 +99,8 @@ impl Outcomes {
         }
     }
 
-    fn of_each(
+    /// Combines the shard's outcome for each topic with this node's reasons for the topics that it refused.
+    fn from_topic_outcomes(
         group: GroupId,
         outcomes: Vec<Result<Appended, OpError>>,
         log_id: LogId,
@@ -110,11 +111,11 @@ impl Outcomes {
         let stored = outcomes.iter().zip(contents.topic_bytes).filter(|(outcome, _)| is_stored(outcome));
         let bytes = stored.map(|(_, bytes)| u64::from(bytes)).sum();
         let mut refused_here: BTreeMap<usize, Refusal> = contents.refused.into_iter().collect();
-        let mut outcomes = outcomes.into_iter().enumerate().map(|(at, outcome)| match outcome {
+        let mut outcomes = outcomes.into_iter().enumerate().map(|(index, outcome)| match outcome {
             // Even if this node refused the topic, an earlier attempt through a node with other limits may have been
             // stored. Its result stands.
             Ok(appended) => Ok(receipt(group, appended, log_id)),
-            Err(error) => Err(refused_here.remove(&at).unwrap_or_else(|| error.into())),
+            Err(error) => Err(refused_here.remove(&index).unwrap_or_else(|| error.into())),
         });
         match outcomes.next() {
             Some(first) => Self { first, more: outcomes.collect(), bytes },
@@ -128,7 +129,7 @@ impl Outcomes {
     }
 
     /// Records stored, duplicate and refused messages in the metrics.
-    fn count(&self, metrics: &DataMetrics, took: Duration) {
+    fn record_metrics(&self, metrics: &DataMetrics, latency: Duration) {
         let mut messages = 0;
         for outcome in std::iter::once(&self.first).chain(&self.more) {
             match outcome {
@@ -138,7 +139,7 @@ impl Outcomes {
             }
         }
         if messages > 0 {
-            metrics.published(messages, self.bytes, took);
+            metrics.published(messages, self.bytes, latency);
         }
     }
 

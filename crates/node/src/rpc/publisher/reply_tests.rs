@@ -11,7 +11,7 @@ fn stored(first_offset: u64, count: u32) -> Result<Appended, OpError> {
 }
 
 fn of(outcomes: Vec<Result<Appended, OpError>>, contents: Contents) -> Outcomes {
-    Outcomes::of(GroupId::new(1), Ok(Answer::PublishedEach { outcomes, log_id: log_id() }), contents)
+    Outcomes::from_reply(GroupId::new(1), Ok(Answer::PublishedEach { outcomes, log_id: log_id() }), contents)
 }
 
 fn contents(topic_bytes: Vec<u32>, refused: Vec<(usize, Refusal)>) -> Contents {
@@ -67,7 +67,7 @@ fn answer_without_outcomes_refuses_the_whole_request() {
 fn refused_request_that_was_stored_in_an_earlier_attempt_gets_its_receipt() {
     let outcome = |reply| {
         let refusal = Refusal::new(Reason::PermissionDenied, "no");
-        let outcomes = Outcomes::of_refused(GroupId::new(1), reply, refusal);
+        let outcomes = Outcomes::from_refused_request(GroupId::new(1), reply, refusal);
         outcomes.first.map(|receipt| receipt.first_offset).map_err(|refusal| refusal.reason)
     };
     let log_id = log_id();

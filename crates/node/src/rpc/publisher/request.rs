@@ -4,7 +4,7 @@ use crate::observe::traces::{Kind, Spans, Traces};
 use bytes::Bytes;
 use quorate_wire::v1;
 
-/// Facts about a request that the steps need apart from its messages.
+/// A summary of a request for the steps of a publish, which remains available after the request is freed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestInfo {
     pub(super) session: u64,

@@ -1,4 +1,7 @@
 //! Step 2 of a publish: finds the target shard.
+//!
+//! The messages of a topic belong to its *home shard*, which is derived from its name. If the topic is *spread*, each
+//! message belongs to the shard of its key instead, or to any shard if it has no key.
 
 use super::request;
 use crate::data::gateway::{Gateway, LocalGroup, NamespaceShards, ShardLocation};
@@ -19,15 +22,16 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// Whether another request has the same route. In a namespace with several shards, only its session can show this.
+    /// Whether another request has the same route. In a namespace with several shards, this requires a session with the
+    /// same shard.
     fn matches_request(&self, request: &v1::PublishRequest) -> bool {
         let ShardLocation { group, place: ShardPlace { shard, shards } } = self.shard;
-        let same_shard = match request.session {
+        let is_same_shard = match request.session {
             0 => !shards.is_sharded() && request.shard.is_none_or(|named| named == shard),
             session => !shards.is_sharded() || session::group_of(session) == group,
         };
         let is_running = self.replica.as_ref().is_some_and(|replica| !replica.is_stopped());
-        same_shard && is_running && self.namespace == request.namespace
+        is_same_shard && is_running && self.namespace == request.namespace
     }
 }
 
@@ -56,28 +60,32 @@ pub(super) async fn route(
 /// # Errors
 /// `WRONG_SHARD` if the request does not determine one shard, `CROSS_SHARD` if it is a commit whose messages belong to several.
 async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<ShardLocation, Refusal> {
-    let all = gateway.shards(&request.namespace).await?;
+    let namespace_shards = gateway.shards(&request.namespace).await?;
     if request.session != 0 {
-        return shard_of_session(&all, request.session);
+        return shard_of_session(&namespace_shards, request.session);
     }
-    if request.shard.is_some() || !all.shards().is_sharded() {
-        return all.given_or_only(request.shard);
+    if request.shard.is_some() || !namespace_shards.shards().is_sharded() {
+        return namespace_shards.given_or_only(request.shard);
     }
     if request::settlement_count(request) > 0 {
         // Each shard counts the positions of a subscription on its own, so the request must name the shard.
-        return all.given_or_only(None);
+        return namespace_shards.given_or_only(None);
     }
-    let mut selector = ShardSelector::new(all.shards(), request.commit.is_some());
+    let mut selector = ShardSelector::new(namespace_shards.shards(), request.commit.is_some());
     for (topic, messages) in topics(request)? {
-        let is_spread = gateway.is_spread(&all, &topic).await?;
+        let is_spread = gateway.is_spread(&namespace_shards, &topic).await?;
         selector.add(topic.as_str(), is_spread, messages)?;
     }
-    all.by_number(selector.shard())
+    namespace_shards.by_number(selector.shard())
 }
 
-/// The shard that a client's session was opened with. If the namespace has no such shard, any shard refuses the session.
-pub(super) fn shard_of_session(all: &NamespaceShards, session: u64) -> Result<ShardLocation, Refusal> {
-    all.by_group(session::group_of(session)).map_or_else(|| all.by_number(0), Ok)
+/// The shard that a client's session was opened with. If the namespace has no such shard, returns shard 0, which then
+/// refuses the session.
+pub(super) fn shard_of_session(
+    namespace_shards: &NamespaceShards,
+    session: u64,
+) -> Result<ShardLocation, Refusal> {
+    namespace_shards.by_group(session::group_of(session)).map_or_else(|| namespace_shards.by_number(0), Ok)
 }
 
 /// The topics of a request, with the messages to each.
@@ -93,14 +101,14 @@ fn topics(request: &v1::PublishRequest) -> Result<Vec<(TopicName, &[Bytes])>, Re
 struct ShardSelector {
     shards: Shards,
     is_commit: bool,
-    found: Option<u32>,
+    required_shard: Option<u32>,
     /// Used if all messages may be on any shard. Derived from the topic, so that a retry goes to the same shard.
     fallback: Option<u32>,
 }
 
 impl ShardSelector {
     fn new(shards: Shards, is_commit: bool) -> Self {
-        Self { shards, is_commit, found: None, fallback: None }
+        Self { shards, is_commit, required_shard: None, fallback: None }
     }
 
     fn add(&mut self, topic: &str, is_spread: bool, messages: &[Bytes]) -> Result<(), Refusal> {
@@ -118,7 +126,7 @@ impl ShardSelector {
     }
 
     fn require(&mut self, shard: u32, topic: &str) -> Result<(), Refusal> {
-        let first = *self.found.get_or_insert(shard);
+        let first = *self.required_shard.get_or_insert(shard);
         if first == shard {
             return Ok(());
         }
@@ -133,7 +141,7 @@ impl ShardSelector {
     }
 
     fn shard(&self) -> u32 {
-        self.found.or(self.fallback).unwrap_or_default()
+        self.required_shard.or(self.fallback).unwrap_or_default()
     }
 }
 

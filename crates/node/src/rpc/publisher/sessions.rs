@@ -71,8 +71,8 @@ impl PublisherService {
         &self,
         request: v1::CloseSessionRequest,
     ) -> Result<v1::CloseSessionResponse, Refusal> {
-        let all = self.gateway.shards(&request.namespace).await?;
-        let group = shard_of_session(&all, request.session)?.group;
+        let namespace_shards = self.gateway.shards(&request.namespace).await?;
+        let group = shard_of_session(&namespace_shards, request.session)?.group;
         let op = Op::CloseSession { session: session::from_client(group, request.session)? };
         self.gateway.call(group, op, self.gateway.deadline()).await?;
         Ok(v1::CloseSessionResponse {})
@@ -85,11 +85,11 @@ impl PublisherService {
         shard: Option<u32>,
         topic: &str,
     ) -> Result<ShardLocation, Refusal> {
-        let all = self.gateway.shards(namespace).await?;
-        if topic.is_empty() || !all.shards().is_sharded() {
-            return all.given_or_only(shard);
+        let namespace_shards = self.gateway.shards(namespace).await?;
+        if topic.is_empty() || !namespace_shards.shards().is_sharded() {
+            return namespace_shards.given_or_only(shard);
         }
-        self.gateway.shard_of_topic_in(&all, shard, &wire::topic(topic)?).await
+        self.gateway.shard_of_topic_in(&namespace_shards, shard, &wire::topic(topic)?).await
     }
 }
 

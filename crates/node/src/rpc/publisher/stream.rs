@@ -15,7 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-/// Maximum number of unanswered requests per stream. Equal to the number that a group's forwarder has in flight.
+/// Maximum number of unanswered requests per stream. Equal to the number of operations that a node has in flight to a
+/// group's leader.
 const IN_FLIGHT_MAX: usize = 8_192;
 /// Memory that an unanswered request takes for each of its topics, apart from the messages.
 const TOPIC_BYTES: usize = 256;

@@ -20,7 +20,8 @@ pub(super) struct Submitted {
 
 /// Submits an encoded request to the shard of its route. Requests of one task reach the shard in the order of these calls.
 ///
-/// A refused request of a client's session has used up its sequence number, so it is submitted as an operation without effect.
+/// If this node refused a request of a client's session, an operation without effect is submitted instead, so that the
+/// request's sequence number is used up.
 ///
 /// # Errors
 /// Nothing was submitted. `DISK_LOW` or `MEMORY_HIGH` while the shard takes no publishes, `UNAVAILABLE` while this node takes no

@@ -1,7 +1,9 @@
 //! The diagnostic calls of `quorate.v1.Reader`. `Peek` lists the unsettled messages of a subscription without leasing
-//! them. `Trace` reports what happened to one message in each subscription.
+//! them, as *runs* of consecutive messages in the same state. `Trace` reports what happened to one message in each
+//! subscription.
 
 use crate::data::delivery::MessageReader;
+use crate::net::Admission;
 use crate::rpc::reader::{RESPONSE_BYTES_MAX, ReaderService, beyond_end};
 use quorate_machine::{
     FinishedRun, Machine, OpError, Outcome, PeekPage, PeekStates, PeekedRun, PeekedState, Shard, TopicView,
@@ -10,31 +12,36 @@ use quorate_machine::{
 use quorate_types::Refusal;
 use quorate_wire as wire;
 use quorate_wire::{MessageView, v1};
+use std::sync::Arc;
 
 /// Maximum and default number of messages that one `Peek` returns.
 const PEEK_MAX: u32 = 1_000;
 const PEEK_DEFAULT: u32 = 100;
 
 impl ReaderService {
-    pub(crate) async fn handle_peek(&self, request: v1::PeekRequest) -> Result<v1::PeekResponse, Refusal> {
+    pub(crate) async fn handle_peek(
+        &self,
+        request: v1::PeekRequest,
+        admission: Option<Arc<Admission>>,
+    ) -> Result<v1::PeekResponse, Refusal> {
         let name = wire::subscription(&request.subscription)?;
         let limit = if request.limit == 0 { PEEK_DEFAULT } else { request.limit.min(PEEK_MAX) };
         let states = parse_states(&request.states)?;
-        let at = self.gateway().shard(&request.namespace, request.shard).await?;
-        let running = Box::pin(self.replica(at, request.linearizable)).await?;
+        let location = self.gateway().shard(&request.namespace, request.shard).await?;
+        let local_group = Box::pin(self.replica(location, request.linearizable)).await?;
         let peek_replica = || {
             let peek = |m: &Machine| m.shard().map(|s| s.peek(&name, request.position, limit.into(), states));
-            running.group.read(peek).unwrap_or(Ok(PeekPage { runs: Vec::new(), next: None }))
+            local_group.group.read(peek).unwrap_or(Ok(PeekPage { runs: Vec::new(), next: None }))
         };
         let PeekPage { runs, next } = match peek_replica() {
             Err(OpError::SubscriptionNotFound(_)) => {
                 // This replica may lag behind the one on which the client saw the subscription.
-                self.gateway().current_replica(running.group.id(), self.gateway().deadline()).await?;
+                self.gateway().current_replica(local_group.group.id(), self.gateway().deadline()).await?;
                 peek_replica()?
             }
             result => result?,
         };
-        let mut reader = MessageReader::new(running.delivery.replica());
+        let mut reader = MessageReader::new(local_group.delivery.replica()).for_client(admission);
         let mut response = v1::PeekResponse { runs: Vec::new(), next_position: next };
         let mut bytes_left = RESPONSE_BYTES_MAX;
         for peeked in runs {
@@ -43,10 +50,10 @@ impl ReaderService {
                 break;
             }
             let read = reader.read(peeked.topic, peeked.offset, peeked.count, bytes_left).await?;
-            for piece in read.runs {
-                bytes_left = bytes_left.saturating_sub(piece.bytes);
-                let place = position_to_proto(&peeked, piece.first() - peeked.offset);
-                response.runs.push(v1::PeekedRun { status: Some(place), run: Some(piece.run) });
+            for message_run in read.runs {
+                bytes_left = bytes_left.saturating_sub(message_run.bytes);
+                let status = status_to_proto(&peeked, message_run.first() - peeked.offset);
+                response.runs.push(v1::PeekedRun { status: Some(status), run: Some(message_run.run) });
             }
             if read.end < peeked.offset + peeked.count {
                 response.next_position = Some(peeked.position + (read.end - peeked.offset));
@@ -56,30 +63,34 @@ impl ReaderService {
         Ok(response)
     }
 
-    pub(crate) async fn handle_trace(&self, request: v1::TraceRequest) -> Result<v1::TraceResponse, Refusal> {
+    pub(crate) async fn handle_trace(
+        &self,
+        request: v1::TraceRequest,
+        admission: Option<Arc<Admission>>,
+    ) -> Result<v1::TraceResponse, Refusal> {
         let offset = request.offset;
         let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
-        let ahead = |view: &TopicView| offset >= view.next_offset;
-        let (running, topic) = Box::pin(self.topic(names, request.linearizable, ahead)).await?;
+        let is_ahead = |view: &TopicView| offset >= view.next_offset;
+        let (local_group, topic) = Box::pin(self.topic(names, request.linearizable, is_ahead)).await?;
         if offset >= topic.next_offset {
             return Err(beyond_end(offset, &topic));
         }
-        let mut reader = MessageReader::new(running.delivery.replica());
+        let mut reader = MessageReader::new(local_group.delivery.replica()).for_client(admission);
         let read = reader.read(topic.id, offset, 1, RESPONSE_BYTES_MAX).await?;
-        let run = read.runs.into_iter().next().map(|piece| piece.run);
+        let run = read.runs.into_iter().next().map(|message_run| message_run.run);
         let message = run.as_ref().and_then(|run| run.messages.first());
         let subject = message.and_then(|m| MessageView::parse(m).ok()).map_or("", |view| view.subject);
         let headers: Vec<(&str, &[u8])> = message.into_iter().flat_map(|m| wire::headers(m)).collect();
-        let (routes, index, since) = running.group.read_with_history(|machine, history| {
+        let (routes, index, since) = local_group.group.read_with_history(|machine, history| {
             let Some(shard) = machine.shard() else { return (Vec::new(), None, history.since()) };
             let slice = shard.locate(topic.id, offset, 1).into_iter().next();
-            let ended = history.outcomes_of(topic.id, offset);
-            let routes = shard.trace(topic.id, offset, (subject, &headers), &ended);
+            let finished = history.outcomes_of(topic.id, offset);
+            let routes = shard.trace(topic.id, offset, (subject, &headers), &finished);
             let routes: Vec<_> = routes.iter().map(|route| route_to_proto(route, shard)).collect();
             (routes, slice.map(|slice| slice.index), history.since())
         });
         Ok(v1::TraceResponse {
-            group: running.group.id().get(),
+            group: local_group.group.id().get(),
             index: index.filter(|_| run.is_some()).unwrap_or(0),
             run,
             routes,
@@ -88,12 +99,12 @@ impl ReaderService {
     }
 }
 
-fn parse_states(wanted: &[i32]) -> Result<PeekStates, Refusal> {
-    if wanted.is_empty() {
+fn parse_states(requested: &[i32]) -> Result<PeekStates, Refusal> {
+    if requested.is_empty() {
         return Ok(PeekStates::ALL);
     }
     let mut states = PeekStates { ready: false, leased: false, delayed: false, dead: false };
-    for state in wanted {
+    for state in requested {
         match v1::PeekState::try_from(*state) {
             Ok(v1::PeekState::Ready) => states.ready = true,
             Ok(v1::PeekState::Leased) => states.leased = true,
@@ -110,8 +121,8 @@ fn parse_states(wanted: &[i32]) -> Result<PeekStates, Refusal> {
 }
 
 /// The position and state of the message at index `skip` in a peeked run.
-fn position_to_proto(peeked: &PeekedRun, skip: u64) -> v1::MessageStatus {
-    let place = |state: v1::PeekState, until_ms| v1::MessageStatus {
+fn status_to_proto(peeked: &PeekedRun, skip: u64) -> v1::MessageStatus {
+    let status = |state: v1::PeekState, until_ms| v1::MessageStatus {
         position: peeked.position + skip,
         state: state.into(),
         attempts: peeked.attempts,
@@ -119,17 +130,17 @@ fn position_to_proto(peeked: &PeekedRun, skip: u64) -> v1::MessageStatus {
         ..v1::MessageStatus::default()
     };
     match peeked.state {
-        PeekedState::Ready => place(v1::PeekState::Ready, 0),
-        PeekedState::Delayed { until } => place(v1::PeekState::Delayed, until.get()),
+        PeekedState::Ready => status(v1::PeekState::Ready, 0),
+        PeekedState::Delayed { until } => status(v1::PeekState::Delayed, until.get()),
         PeekedState::Leased { consumer, node, until } => v1::MessageStatus {
             consumer: consumer.to_string(),
             node: node.map_or(0, |node| node.get()),
-            ..place(v1::PeekState::Leased, until.get())
+            ..status(v1::PeekState::Leased, until.get())
         },
         PeekedState::Dead { reason, dead_lettered_at, until } => v1::MessageStatus {
             reason: reason.code().to_owned(),
             dead_lettered_at_ms: dead_lettered_at.get(),
-            ..place(v1::PeekState::Dead, until.get())
+            ..status(v1::PeekState::Dead, until.get())
         },
     }
 }
@@ -150,21 +161,21 @@ fn route_to_proto(route: &TraceRoute, shard: &Shard) -> v1::TraceRoute {
         subscription: route.subscription.to_string(),
         filters: route.selectors.iter().map(ToString::to_string).collect(),
         outcome: outcome.into(),
-        statuses: route.unsettled.iter().map(|peeked| position_to_proto(peeked, 0)).collect(),
+        statuses: route.unsettled.iter().map(|peeked| status_to_proto(peeked, 0)).collect(),
         backfill_pending: route.awaits_backfill,
-        history: route.outcomes.iter().map(|ended| finished_to_proto(ended, shard)).collect(),
+        history: route.outcomes.iter().map(|finished| finished_to_proto(finished, shard)).collect(),
     }
 }
 
-fn finished_to_proto(ended: &FinishedRun, shard: &Shard) -> v1::FinishRecord {
-    let message = |how: v1::FinishOutcome| v1::FinishRecord {
-        outcome: how.into(),
-        attempts: ended.attempts,
-        consumer: ended.consumer.map(|consumer| consumer.to_string()).unwrap_or_default(),
-        at_ms: ended.at.get(),
+fn finished_to_proto(finished: &FinishedRun, shard: &Shard) -> v1::FinishRecord {
+    let message = |outcome: v1::FinishOutcome| v1::FinishRecord {
+        outcome: outcome.into(),
+        attempts: finished.attempts,
+        consumer: finished.consumer.map(|consumer| consumer.to_string()).unwrap_or_default(),
+        at_ms: finished.at.get(),
         ..v1::FinishRecord::default()
     };
-    match ended.outcome {
+    match finished.outcome {
         Outcome::Acked => message(v1::FinishOutcome::Acked),
         Outcome::Expired => message(v1::FinishOutcome::Expired),
         Outcome::Purged => message(v1::FinishOutcome::Purged),
@@ -202,7 +213,7 @@ mod tests {
 
     #[test]
     fn trace_outcome_reflects_what_the_shard_knows() {
-        let ended = |outcomes: &[Outcome]| -> Vec<FinishedRun> {
+        let finished = |outcomes: &[Outcome]| -> Vec<FinishedRun> {
             let one = |outcome: &Outcome| FinishedRun {
                 subscription: SubscriptionId::new(1),
                 topic: TopicId::new(1),
@@ -215,14 +226,14 @@ mod tests {
             };
             outcomes.iter().map(one).collect()
         };
-        let with = |unsettled: Vec<PeekedRun>, ended, awaits_backfill, is_complete| {
+        let with = |unsettled: Vec<PeekedRun>, finished, awaits_backfill, is_complete| {
             let subscription = wire::subscription("s").unwrap();
             let route = TraceRoute {
                 subscription,
                 selectors: Vec::new(),
                 awaits_backfill,
                 unsettled,
-                outcomes: ended,
+                outcomes: finished,
                 is_complete,
             };
             route_to_proto(&route, &Shard::default())
@@ -232,14 +243,14 @@ mod tests {
         let leased = PeekedState::Leased { consumer, node: Some(NodeId::new(2)), until: Millis::new(1_500) };
         let found = route(vec![peeked(leased)], true, true);
         assert_eq!((found.outcome(), found.backfill_pending), (v1::TraceOutcome::Unsettled, true));
-        let place = &found.statuses[0];
-        assert_eq!((place.position, place.attempts, place.node, place.until_ms), (7, 2, 2, 1_500));
-        assert_eq!((place.state(), place.consumer.clone()), (v1::PeekState::Leased, consumer.to_string()));
+        let status = &found.statuses[0];
+        assert_eq!((status.position, status.attempts, status.node, status.until_ms), (7, 2, 2, 1_500));
+        assert_eq!((status.state(), status.consumer.clone()), (v1::PeekState::Leased, consumer.to_string()));
         assert_eq!(route(Vec::new(), true, true).outcome(), v1::TraceOutcome::NotReached);
         assert_eq!(route(Vec::new(), false, true).outcome(), v1::TraceOutcome::NoRecord);
         assert_eq!(route(Vec::new(), false, false).outcome(), v1::TraceOutcome::Unknown);
         let reason = DeathReason::BacklogFull;
-        let over = ended(&[Outcome::Acked, Outcome::Dropped { reason }]);
+        let over = finished(&[Outcome::Acked, Outcome::Dropped { reason }]);
         let found = with(Vec::new(), over.clone(), false, true);
         assert_eq!((found.outcome(), found.history.len()), (v1::TraceOutcome::Finished, 2));
         let [acked, dropped] = &found.history[..] else { panic!("expected two finished deliveries") };
@@ -250,6 +261,6 @@ mod tests {
             (v1::FinishOutcome::Dropped, "backlog_full")
         );
         assert_eq!(with(vec![peeked(leased)], over, false, true).outcome(), v1::TraceOutcome::Unsettled);
-        assert_eq!(position_to_proto(&peeked(PeekedState::Ready), 2).position, 9);
+        assert_eq!(status_to_proto(&peeked(PeekedState::Ready), 2).position, 9);
     }
 }

@@ -1,9 +1,14 @@
 //! `quorate.v1.Reader`: reads the retained messages of a topic from the local replica, without a subscription.
+//!
+//! A read proceeds in *scans*. Each scan covers a *window* of offsets and returns *runs* of consecutive messages.
+//! Deleted messages leave *gaps* in the offsets.
 
 mod inspect;
 
+use super::admission;
 use crate::data::delivery::{MessageReader, MessageRun};
 use crate::data::gateway::{Gateway, LocalGroup, ShardLocation};
+use crate::net::Admission;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_machine::{OpError, TopicView, WrongShard};
@@ -11,6 +16,7 @@ use quorate_types::{Millis, Reason, Refusal, TopicId};
 use quorate_wire as wire;
 use quorate_wire::MessageView;
 use quorate_wire::v1::{self, read_request::From, reader_server::Reader};
+use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// Limits of one response, in bytes and messages.
@@ -50,52 +56,62 @@ impl ReaderService {
     ) -> Result<(LocalGroup, TopicView), Refusal> {
         let topic = wire::topic(topic)?;
         // The futures are boxed because they nest too deeply for the compiler to compute their size.
-        let at = self.gateway.shard_of_topic(namespace, shard, &topic).await?;
-        let running = Box::pin(self.replica(at, linearizable)).await?;
-        let lookup = |running: &LocalGroup| running.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
+        let location = self.gateway.shard_of_topic(namespace, shard, &topic).await?;
+        let local_group = Box::pin(self.replica(location, linearizable)).await?;
+        let lookup =
+            |local_group: &LocalGroup| local_group.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
         let check_shard_named = |view: TopicView| match view.config.spread_by_key && shard.is_none() {
-            true if at.place.shards.is_sharded() => {
+            true if location.place.shards.is_sharded() => {
                 let text = format!("topic {topic} is spread over all shards: name a shard");
                 Err(Refusal::new(Reason::WrongShard, text))
             }
             _ => Ok(view),
         };
-        if let Some(view) = lookup(&running).filter(|view| !is_ahead(view)) {
-            return Ok((running, check_shard_named(view)?));
+        if let Some(view) = lookup(&local_group).filter(|view| !is_ahead(view)) {
+            return Ok((local_group, check_shard_named(view)?));
         }
         // Catch up before refusing an unknown topic or offset. This replica may lag behind the one on which the client
         // saw it.
-        self.gateway.current_replica(running.group.id(), self.gateway.deadline()).await?;
-        let view = lookup(&running).ok_or_else(|| {
-            let shard = at.place.shard;
-            if at.place.is_home_of(topic.as_str()) {
+        self.gateway.current_replica(local_group.group.id(), self.gateway.deadline()).await?;
+        let view = lookup(&local_group).ok_or_else(|| {
+            let shard = location.place.shard;
+            if location.place.is_home_of(topic.as_str()) {
                 OpError::TopicNotFound(topic.to_string())
             } else {
-                let (home, shards) = (at.place.shards.home_shard(topic.as_str()), at.place.shards.count());
+                let (home, shards) =
+                    (location.place.shards.home_shard(topic.as_str()), location.place.shards.count());
                 WrongShard::Topic { topic: topic.to_string(), shard, home, shards }.into()
             }
         })?;
-        Ok((running, check_shard_named(view)?))
+        Ok((local_group, check_shard_named(view)?))
     }
 
     /// The local replica of a shard. If `linearizable` is set, first waits for it to apply all confirmed entries.
-    pub(crate) async fn replica(&self, at: ShardLocation, linearizable: bool) -> Result<LocalGroup, Refusal> {
-        let group = at.group;
-        let running = self.gateway.serving_group(group)?;
+    pub(crate) async fn replica(
+        &self,
+        location: ShardLocation,
+        linearizable: bool,
+    ) -> Result<LocalGroup, Refusal> {
+        let group = location.group;
+        let local_group = self.gateway.serving_group(group)?;
         if linearizable {
             self.gateway.current_replica(group, self.gateway.deadline()).await?;
         }
-        Ok(running)
+        Ok(local_group)
     }
 
-    async fn begin(&self, request: v1::ReadRequest) -> Result<ReadCursor, Refusal> {
+    async fn begin(
+        &self,
+        request: v1::ReadRequest,
+        admission: Option<Arc<Admission>>,
+    ) -> Result<ReadCursor, Refusal> {
         let is_ahead = |view: &TopicView| matches!(request.from, Some(From::Offset(offset)) if offset > view.next_offset);
         let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
-        let (running, view) = Box::pin(self.topic(names, request.linearizable, is_ahead)).await?;
-        let next = start(&running, &view, request.from)?;
+        let (local_group, view) = Box::pin(self.topic(names, request.linearizable, is_ahead)).await?;
+        let next = start(&local_group, &view, request.from)?;
         let remaining = if request.limit == 0 { u64::MAX } else { request.limit };
         Ok(ReadCursor {
-            reader: MessageReader::new(running.delivery.replica()),
+            reader: MessageReader::new(local_group.delivery.replica()).for_client(admission),
             gateway: self.gateway.clone(),
             topic: view.id,
             next,
@@ -112,19 +128,20 @@ pub(crate) fn beyond_end(offset: u64, topic: &TopicView) -> Refusal {
 }
 
 /// The first offset to read.
-fn start(running: &LocalGroup, topic: &TopicView, from: Option<From>) -> Result<u64, Refusal> {
+fn start(local_group: &LocalGroup, topic: &TopicView, from: Option<From>) -> Result<u64, Refusal> {
     match from {
         None => Ok(topic.first_offset),
         Some(From::Offset(offset)) if offset > topic.next_offset => Err(beyond_end(offset, topic)),
         Some(From::Offset(offset)) => Ok(offset.max(topic.first_offset)),
         Some(From::TimeMs(time)) => {
-            let at =
+            let find_offset =
                 |m: &quorate_machine::Machine| m.shard().map(|s| s.offset_at(topic.id, Millis::new(time)));
-            Ok(running.group.read(at).unwrap_or(topic.next_offset))
+            Ok(local_group.group.read(find_offset).unwrap_or(topic.next_offset))
         }
         Some(From::Newest(count)) => {
-            let at = |m: &quorate_machine::Machine| m.shard().map(|s| s.offset_of_newest(topic.id, count));
-            Ok(running.group.read(at).unwrap_or(topic.next_offset))
+            let find_offset =
+                |m: &quorate_machine::Machine| m.shard().map(|s| s.offset_of_newest(topic.id, count));
+            Ok(local_group.group.read(find_offset).unwrap_or(topic.next_offset))
         }
     }
 }
@@ -134,6 +151,7 @@ struct ReadCursor {
     reader: MessageReader,
     gateway: Gateway,
     topic: TopicId,
+    /// The next offset to scan.
     next: u64,
     /// The topic's next offset when the call began. The read stops there.
     end: u64,
@@ -168,7 +186,8 @@ impl ReadCursor {
             }
             self.window = RESPONSE_MESSAGES_MAX;
             if let Some(key) = &self.key {
-                scan.runs = scan.runs.into_iter().flat_map(|piece| filter_by_key(piece, key)).collect();
+                scan.runs =
+                    scan.runs.into_iter().flat_map(|message_run| filter_by_key(message_run, key)).collect();
                 scans += 1;
                 if scan.runs.is_empty() && scans < EMPTY_SCANS_MAX {
                     tokio::task::yield_now().await;
@@ -176,18 +195,18 @@ impl ReadCursor {
                 }
             }
             let mut runs = Vec::with_capacity(scan.runs.len());
-            for mut piece in scan.runs.drain(..) {
-                let take = (piece.run.messages.len() as u64).min(self.remaining);
+            for mut message_run in scan.runs.drain(..) {
+                let take = (message_run.run.messages.len() as u64).min(self.remaining);
                 if take == 0 {
                     break;
                 }
-                piece.run.messages.truncate(usize::try_from(take).unwrap_or(usize::MAX));
+                message_run.run.messages.truncate(usize::try_from(take).unwrap_or(usize::MAX));
                 self.remaining -= take;
                 if self.remaining == 0 {
-                    self.next = piece.end();
+                    self.next = message_run.end();
                 }
                 self.gateway.metrics().read(take);
-                runs.push(piece.run);
+                runs.push(message_run.run);
             }
             return Ok(Some(v1::ReadResponse { runs, next_offset: self.next }));
         }
@@ -202,9 +221,9 @@ impl ReadCursor {
 }
 
 /// Splits a run into the sub-runs whose messages have this key.
-fn filter_by_key(piece: MessageRun, key: &[u8]) -> Vec<MessageRun> {
+fn filter_by_key(message_run: MessageRun, key: &[u8]) -> Vec<MessageRun> {
     let mut parts: Vec<MessageRun> = Vec::new();
-    let MessageRun { run, routed_by, .. } = piece;
+    let MessageRun { run, routed_by, .. } = message_run;
     let v1::Run { topic, first_offset, timestamp_ms, messages } = run;
     for (offset, message) in (first_offset..).zip(messages) {
         // Parsing cannot fail: messages are validated when they are published.
@@ -236,7 +255,9 @@ impl Reader for ReaderService {
     type ReadStream = BoxStream<'static, Result<v1::ReadResponse, Status>>;
 
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let cursor = self.begin(request.into_inner()).await.map_err(|r| self.gateway.status(&r))?;
+        let admission = admission(&request);
+        let cursor =
+            self.begin(request.into_inner(), admission).await.map_err(|r| self.gateway.status(&r))?;
         let responses = futures::stream::unfold(Some(cursor), |cursor| async move {
             let mut cursor = cursor?;
             match cursor.response().await {
@@ -252,12 +273,14 @@ impl Reader for ReaderService {
     }
 
     async fn peek(&self, request: Request<v1::PeekRequest>) -> Result<Response<v1::PeekResponse>, Status> {
-        let peeked = self.handle_peek(request.into_inner()).await;
+        let admission = admission(&request);
+        let peeked = self.handle_peek(request.into_inner(), admission).await;
         peeked.map(Response::new).map_err(|r| self.gateway.status(&r))
     }
 
     async fn trace(&self, request: Request<v1::TraceRequest>) -> Result<Response<v1::TraceResponse>, Status> {
-        let traced = self.handle_trace(request.into_inner()).await;
+        let admission = admission(&request);
+        let traced = self.handle_trace(request.into_inner(), admission).await;
         traced.map(Response::new).map_err(|r| self.gateway.status(&r))
     }
 }
@@ -276,9 +299,9 @@ mod tests {
         let messages: Vec<Bytes> = ["a", "b", "b", "", "b"].map(message).into();
         let bytes = messages.iter().map(Bytes::len).sum();
         let run = v1::Run { topic: "t".to_owned(), first_offset: 10, timestamp_ms: 5, messages };
-        let piece = MessageRun { first: run.first_offset, run, bytes, routed_by: None };
+        let message_run = MessageRun { first: run.first_offset, run, bytes, routed_by: None };
         let found = |key: &str| {
-            let parts = filter_by_key(piece.clone(), key.as_bytes());
+            let parts = filter_by_key(message_run.clone(), key.as_bytes());
             parts.iter().map(|part| (part.first(), part.end(), part.bytes)).collect::<Vec<_>>()
         };
         assert_eq!(found("b"), [(11, 13, 6), (14, 15, 3)]);

@@ -10,19 +10,19 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-/// The size of sled's segments, fixed when the database is created. sled puts nodes above a quarter of this size in
-/// blob files, which it never syncs. With 8 MiB, no node comes near that size.
+/// The size of sled's segments, fixed when the database is created. sled puts tree nodes above a quarter of this size
+/// in blob files, which it never syncs. With 8 MiB, no tree node comes near that size.
 const SEGMENT_BYTES: usize = 8 << 20;
-/// The size of sled's cache. sled exceeds it considerably, and an idle node must stay under 40 MB in total.
+/// The size of sled's cache. sled exceeds it considerably, and an idle Quorate process must stay under 40 MB in total.
 const CACHE_BYTES: u64 = 16 << 20;
 /// The interval of sled's flush thread, which also cleans its segments.
 const FLUSH_EVERY_MS: u64 = 500;
 
-/// A batch with more rows than this, or more bytes than [`DIRECT_BYTES_MAX`], is applied through an intent. Until a
+/// A batch with more rows than this, or more bytes than [`SINGLE_BATCH_BYTES_MAX`], is applied through an intent. Until a
 /// batch ends, sled keeps in memory both the new bytes and about 10 KiB for each replaced page, and every row may be in
 /// a different page.
-const DIRECT_ROWS_MAX: usize = 16_384;
-const DIRECT_BYTES_MAX: usize = 32 << 20;
+const SINGLE_BATCH_ROWS_MAX: usize = 16_384;
+const SINGLE_BATCH_BYTES_MAX: usize = 32 << 20;
 /// A part of a large batch ends at this many rows or at [`PART_BYTES`], whichever comes first.
 const PART_ROWS: usize = 4_096;
 const PART_BYTES: usize = 8 << 20;
@@ -50,7 +50,7 @@ pub(super) struct Database {
     intent: Pages,
     /// A handle to sled's data file, used to sync it. sled's `flush` does not make the file durable on Linux.
     file: File,
-    failed: bool,
+    has_failed: bool,
 }
 
 impl Database {
@@ -75,13 +75,13 @@ impl Database {
             Err(_) => return Err(StoreError::Broken { reason: "sled panicked while opening".to_owned() }),
         };
         let file = File::open(path.join("db")).map_err(broken)?;
-        let mut opened = Self { db, rows, intent, file, failed: false };
-        opened.guarded(|rows| {
-            rows.flush()?;
-            if rows.intent.get(COMPLETE)?.is_some() {
-                rows.apply_intent()?;
+        let mut opened = Self { db, rows, intent, file, has_failed: false };
+        opened.run_guarded(|database| {
+            database.flush()?;
+            if database.intent.get(COMPLETE)?.is_some() {
+                database.apply_intent()?;
             }
-            rows.clear_intent()?;
+            database.clear_intent()?;
             // Make the names of the new files and of the new directory durable.
             for dir in [Some(path), path.parent()].into_iter().flatten() {
                 File::open(dir).and_then(|dir| dir.sync_all()).map_err(broken)?;
@@ -92,16 +92,16 @@ impl Database {
     }
 
     /// Runs `call` and turns a panic into an error. After the first error, all later calls fail.
-    pub(super) fn guarded<T>(
+    pub(super) fn run_guarded<T>(
         &mut self,
         call: impl FnOnce(&Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        if self.failed {
+        if self.has_failed {
             return Err(StoreError::Closed);
         }
         let result = catch_unwind(AssertUnwindSafe(|| call(self)))
             .unwrap_or_else(|_| Err(StoreError::Broken { reason: "sled panicked".to_owned() }));
-        self.failed = result.is_err();
+        self.has_failed = result.is_err();
         result
     }
 
@@ -110,22 +110,22 @@ impl Database {
     }
 
     pub(super) fn scan(&self, from: &[u8], to: &[u8], bytes_max: usize) -> Result<Vec<Pair>, StoreError> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let (mut rows, mut bytes) = (Vec::new(), 0);
         for row in self.rows.iter_from(from) {
             let (key, value) = row?;
             bytes += key.len() + value.len();
-            if key.as_slice() >= to || (bytes > bytes_max && !found.is_empty()) {
+            if key.as_slice() >= to || (bytes > bytes_max && !rows.is_empty()) {
                 break;
             }
-            found.push((key, value));
+            rows.push((key, value));
         }
-        Ok(found)
+        Ok(rows)
     }
 
     /// Applies a batch atomically, even across a crash. Durable on return.
     pub(super) fn apply(&self, changes: Vec<Change>) -> Result<(), StoreError> {
         let bytes: usize = changes.iter().map(bytes_of).sum();
-        if changes.len() <= DIRECT_ROWS_MAX && bytes <= DIRECT_BYTES_MAX {
+        if changes.len() <= SINGLE_BATCH_ROWS_MAX && bytes <= SINGLE_BATCH_BYTES_MAX {
             return self.write(&self.rows, changes);
         }
         self.write_intent(changes)?;
@@ -144,7 +144,7 @@ impl Database {
     /// again and undo a later batch.
     fn apply_intent(&self) -> Result<(), StoreError> {
         let encoded = self.intent.iter_from(&[ROW]);
-        self.write_in_parts(&self.rows, encoded.map(|row| row.and_then(intended_row)))?;
+        self.write_in_parts(&self.rows, encoded.map(|row| row.and_then(intent_row_to_change)))?;
         self.write(&self.intent, vec![(COMPLETE.to_vec(), None)])
     }
 
@@ -155,7 +155,7 @@ impl Database {
     }
 
     /// Applies changes to a tree in parts, syncing after each part. The syncs are needed because sled reuses the space
-    /// of moved nodes as soon as it considers the new copies stable, which is before they are durable.
+    /// of moved tree nodes as soon as it considers the new copies stable, which is before they are durable.
     fn write_in_parts(
         &self,
         tree: &Pages,
@@ -188,7 +188,7 @@ impl Database {
         self.file.sync_data().map_err(broken)
     }
 
-    pub(super) fn size(&self) -> Result<u64, StoreError> {
+    pub(super) fn size_bytes(&self) -> Result<u64, StoreError> {
         self.db.size_on_disk().map_err(broken)
     }
 }
@@ -204,7 +204,7 @@ fn encode_intent_row((key, value): Change) -> Change {
 }
 
 /// Decodes a row of the intent tree into a change.
-fn intended_row((key, encoded): Pair) -> Result<Change, StoreError> {
+fn intent_row_to_change((key, encoded): Pair) -> Result<Change, StoreError> {
     let key = key.strip_prefix(&[ROW]).map(<[u8]>::to_vec);
     let value = match encoded.split_first() {
         Some((&REMOVE, [])) => Some(None),
@@ -214,9 +214,9 @@ fn intended_row((key, encoded): Pair) -> Result<Change, StoreError> {
     key.zip(value).ok_or_else(|| broken("a row of an intent is malformed"))
 }
 
-/// Frees the garbage from writing `pages` pages. sled copies the node of each written page and hands the old node to
-/// crossbeam, which frees [`FREED_AT_ONCE`] objects per 128 times that a thread pins it. A thread that pins once per
-/// batch would create garbage faster than it is freed.
+/// Frees the garbage from writing `pages` pages. sled copies the tree node of each written page and hands the old one
+/// to crossbeam, which frees [`FREED_AT_ONCE`] objects for every 128 calls of `pin` on a thread. A thread that pins
+/// once per batch would create garbage faster than it is freed.
 fn collect_garbage(pages: usize) {
     for _ in 0..EPOCHS + pages * GARBAGE_PER_PAGE / FREED_AT_ONCE {
         crossbeam_epoch::pin().flush();
@@ -263,7 +263,7 @@ mod tests {
     fn large() -> Vec<Change> {
         let change =
             |n: usize| if n.is_multiple_of(3) { (n.to_be_bytes().to_vec(), None) } else { row(n, "new") };
-        (0..DIRECT_ROWS_MAX + 1).map(change).collect()
+        (0..SINGLE_BATCH_ROWS_MAX + 1).map(change).collect()
     }
 
     fn old_rows() -> Vec<Change> {
@@ -310,7 +310,7 @@ mod tests {
         assert_eq!(list_aside(&path).unwrap().len(), 3);
     }
 
-    const ALL: (usize, usize) = (0, DIRECT_ROWS_MAX - DIRECT_ROWS_MAX / 3);
+    const ALL: (usize, usize) = (0, SINGLE_BATCH_ROWS_MAX - SINGLE_BATCH_ROWS_MAX / 3);
 
     #[test]
     fn large_batch_is_applied_and_leaves_no_intent() {

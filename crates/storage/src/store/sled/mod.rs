@@ -37,11 +37,11 @@ impl SledStore {
     }
 
     fn call<T: Send + 'static>(&self, job: impl FnOnce(ReplySender<T>) -> Job) -> StoreFuture<T> {
-        let (reply, wait) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let sent = self.jobs.send(job(reply));
         Box::pin(async move {
             sent.map_err(|_| StoreError::Closed)?;
-            wait.await.unwrap_or(Err(StoreError::Closed))
+            receiver.await.unwrap_or(Err(StoreError::Closed))
         })
     }
 }
@@ -79,11 +79,11 @@ struct Opener {
 fn run_on_new_thread<T: Send + 'static>(
     call: impl FnOnce(ReplySender<T>) + Send + 'static,
 ) -> StoreFuture<T> {
-    let (reply, wait) = oneshot::channel();
+    let (reply, receiver) = oneshot::channel();
     let started = std::thread::Builder::new().name("quorate-store".to_owned()).spawn(move || call(reply));
     Box::pin(async move {
         started.map_err(broken)?;
-        wait.await.unwrap_or(Err(StoreError::Closed))
+        receiver.await.unwrap_or(Err(StoreError::Closed))
     })
 }
 
@@ -91,12 +91,12 @@ impl OpenStore for Opener {
     fn open(&self) -> StoreFuture<Arc<dyn Store>> {
         let path = self.path.clone();
         run_on_new_thread(move |reply| {
-            let (jobs, waiting) = mpsc::channel();
+            let (jobs, job_queue) = mpsc::channel();
             match Database::open(&path) {
-                Ok(rows) => {
+                Ok(database) => {
                     let store = Arc::new(SledStore { jobs });
                     if reply.send(Ok(store as Arc<dyn Store>)).is_ok() {
-                        serve(rows, &waiting);
+                        serve(database, &job_queue);
                     }
                 }
                 Err(error) => {
@@ -136,52 +136,52 @@ fn aside_prefix(path: &Path) -> String {
 /// Lists the stores that were moved aside from `path`.
 fn list_aside(path: &Path) -> io::Result<Vec<PathBuf>> {
     let (Some(parent), prefix) = (path.parent(), aside_prefix(path)) else { return Ok(Vec::new()) };
-    let mut copies = Vec::new();
+    let mut stores = Vec::new();
     for entry in fs::read_dir(parent)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(&prefix) {
-            copies.push(entry.path());
+            stores.push(entry.path());
         }
     }
-    Ok(copies)
+    Ok(stores)
 }
 
 fn move_aside(path: &Path) -> io::Result<()> {
     if !path.exists() {
         return Ok(());
     }
-    let (copies, prefix) = (list_aside(path)?, aside_prefix(path));
+    let (stores, prefix) = (list_aside(path)?, aside_prefix(path));
     let names = (1_u64..).map(|number| path.with_file_name(format!("{prefix}{number}")));
-    if let Some(free) = names.into_iter().find(|name| !copies.contains(name)) {
-        fs::rename(path, free)?;
+    if let Some(unused_name) = names.into_iter().find(|name| !stores.contains(name)) {
+        fs::rename(path, unused_name)?;
     }
     path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
 /// Runs jobs until the store is closed or its last handle is dropped. Queued batches are merged up to [`MERGED_ROWS`],
 /// because every `apply_batch` takes a process-wide lock and costs two writes.
-fn serve(mut rows: Database, jobs: &Receiver<Job>) {
+fn serve(mut database: Database, jobs: &Receiver<Job>) {
     let mut next = jobs.recv().ok();
     while let Some(job) = next.take() {
         match job {
-            Job::Get(key, reply) => drop(reply.send(rows.guarded(|rows| rows.get(&key)))),
+            Job::Get(key, reply) => drop(reply.send(database.run_guarded(|database| database.get(&key)))),
             Job::Scan { from, to, bytes_max, reply } => {
-                drop(reply.send(rows.guarded(|rows| rows.scan(&from, &to, bytes_max))));
+                drop(reply.send(database.run_guarded(|database| database.scan(&from, &to, bytes_max))));
             }
-            Job::Size(reply) => drop(reply.send(rows.guarded(Database::size))),
+            Job::Size(reply) => drop(reply.send(database.run_guarded(Database::size_bytes))),
             Job::Close(reply) => {
-                drop(rows);
+                drop(database);
                 drop(reply.send(Ok(())));
                 return;
             }
             Job::Apply(changes, reply) => {
-                let (mut all, mut replies) = (changes, vec![reply]);
-                while all.len() < MERGED_ROWS
+                let (mut merged_changes, mut replies) = (changes, vec![reply]);
+                while merged_changes.len() < MERGED_ROWS
                     && let Ok(job) = jobs.try_recv()
                 {
                     match job {
                         Job::Apply(more, reply) => {
-                            all.extend(more);
+                            merged_changes.extend(more);
                             replies.push(reply);
                         }
                         other => {
@@ -190,10 +190,13 @@ fn serve(mut rows: Database, jobs: &Receiver<Job>) {
                         }
                     }
                 }
-                let reason = rows.guarded(|rows| rows.apply(all)).err().map(|error| error.to_string());
+                let reason = database
+                    .run_guarded(|database| database.apply(merged_changes))
+                    .err()
+                    .map(|error| error.to_string());
                 for reply in replies {
-                    let done = reason.clone().map_or(Ok(()), |reason| Err(StoreError::Broken { reason }));
-                    drop(reply.send(done));
+                    let result = reason.clone().map_or(Ok(()), |reason| Err(StoreError::Broken { reason }));
+                    drop(reply.send(result));
                 }
             }
         }

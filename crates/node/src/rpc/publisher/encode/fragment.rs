@@ -1,4 +1,4 @@
-//! Encodes messages as a fragment: one publish's share of the payload block of a log entry.
+//! Encodes messages as a *fragment*: one publish's share of the *block*, which holds all payloads of a log entry.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -15,9 +15,9 @@ pub(super) fn encode<'a>(
     lists: impl Iterator<Item = &'a [Bytes]> + Clone,
 ) -> Rope {
     let sizes = lists.clone().flatten().map(Bytes::len);
-    let large: usize = sizes.filter(|bytes| *bytes >= Parts::SHARED_BYTES_MIN).sum();
+    let large_bytes: usize = sizes.filter(|bytes| *bytes >= Parts::SHARED_BYTES_MIN).sum();
     let mut fragments = Parts::default();
-    if large > 0 && 2 * large >= request.encoded_len() {
+    if large_bytes > 0 && 2 * large_bytes >= request.encoded_len() {
         lists.for_each(|messages| block::append_fragment_in_parts(&mut fragments, messages));
     } else {
         let bytes =

@@ -14,18 +14,26 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const TIME_SLICE: Duration = Duration::from_millis(2);
 /// A second turn keeps a thread busy while the first one is held by a task that yields.
 const TURNS_PER_THREAD: usize = 2;
+/// Blocks that one user's calls may be reading at once. A block has up to 4 MiB, and counts against the memory limit only
+/// when it has been read.
+const BLOCK_READS_MAX: usize = 16;
 
-/// The turns of one user, shared by all connections of that user.
-pub(super) struct CpuShare {
+/// The turns and block reads of one user, shared by all connections of that user.
+pub(super) struct UserShare {
     turns: Semaphore,
+    pub(super) block_reads: Semaphore,
     /// The time that the user's tasks have run since one of them last yielded.
     used_nanos: AtomicU64,
 }
 
-impl CpuShare {
+impl UserShare {
     pub(super) fn new() -> Self {
         let threads = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
-        Self { turns: Semaphore::new(threads * TURNS_PER_THREAD), used_nanos: AtomicU64::new(0) }
+        Self {
+            turns: Semaphore::new(threads * TURNS_PER_THREAD),
+            block_reads: Semaphore::new(BLOCK_READS_MAX),
+            used_nanos: AtomicU64::new(0),
+        }
     }
 
     /// Waits for a turn. Tasks get their turns in the order in which they asked.
