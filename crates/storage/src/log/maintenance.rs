@@ -68,7 +68,7 @@ impl MaintenanceTask {
                 wakeup.await;
                 continue;
             };
-            match self.work(work).await {
+            match self.perform(work).await {
                 Ok(()) => {}
                 Err(StorageError::Stopped(_) | StorageError::Closed) => return,
                 Err(error) => {
@@ -132,8 +132,8 @@ impl MaintenanceTask {
         Some(Work::Zero { segment, from, len })
     }
 
-    async fn work(&mut self, perform: Work) -> Result<(), StorageError> {
-        match perform {
+    async fn perform(&mut self, work: Work) -> Result<(), StorageError> {
+        match work {
             Work::Retire(segment) => self.retire(segment).await,
             Work::Zero { segment, from, len } => {
                 let result = self.prefill(segment, from, len).await;

@@ -69,7 +69,7 @@ pub(crate) async fn start_rabbitmq(root: Option<&Path>, directory: &Path) -> Res
         installation.ports.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
     let mut processes = (1..=installation.ports.len())
         .zip(&installation.ports)
-        .map(|(node, &node_ports)| installation.node(&server, node, node_ports))
+        .map(|(node, &node_ports)| installation.node_process(&server, node, node_ports))
         .collect::<Result<Vec<_>, _>>()?;
     processes.append(&mut epmd_only.processes);
     let mut peers = PeerCluster { processes, addresses, rabbitmq: None };
@@ -186,8 +186,8 @@ impl Installation {
     }
 
     /// Writes the configuration files of a node and creates its process, without starting it.
-    fn node(&self, program: &Path, node_process: usize, node_ports: Ports) -> Result<Process, PeerError> {
-        let name = format!("rabbitmq-{node_process}");
+    fn node_process(&self, program: &Path, node: usize, node_ports: Ports) -> Result<Process, PeerError> {
+        let name = format!("rabbitmq-{node}");
         let directory = self.directory.join(&name);
         make_directory(&directory)?;
         write_file(&directory.join("rabbitmq.conf"), &self.configuration(node_ports))?;
@@ -196,7 +196,7 @@ impl Installation {
         write_file(&directory.join("rabbitmq-env.conf"), "")?;
         let node_file = |file: &str| format!("{}/{file}", self.visible_path(&name));
         let variables = [
-            ("NODENAME", node_name(node_process)),
+            ("NODENAME", node_name(node)),
             ("DIST_PORT", node_ports.peer.to_string()),
             ("CONFIG_FILE", node_file("rabbitmq.conf")),
             ("CONF_ENV_FILE", node_file("rabbitmq-env.conf")),

@@ -33,7 +33,7 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
                 group.id.to_string(),
                 if group.id == 0 { "(system)" } else { &group.namespace }.to_owned(),
                 r.node.to_string(),
-                role(r.role()).to_owned(),
+                role_name(r.role()).to_owned(),
                 group.term.to_string(),
                 r.applied_index.to_string(),
                 r.lag.to_string(),
@@ -56,7 +56,7 @@ fn problems_text(status: &v1::StatusResponse) -> String {
         return "no problems found".to_owned();
     }
     let format_problem =
-        |p: &v1::Problem| format!("{}: {}\n  → {}", severity(p.severity()), p.text, p.advice);
+        |p: &v1::Problem| format!("{}: {}\n  → {}", severity_name(p.severity()), p.text, p.advice);
     status.problems.iter().map(format_problem).collect::<Vec<_>>().join("\n")
 }
 
@@ -84,8 +84,8 @@ fn state_name(node: &v1::Node) -> &'static str {
     }
 }
 
-fn severity(severity_name: v1::Severity) -> &'static str {
-    match severity_name {
+fn severity_name(severity: v1::Severity) -> &'static str {
+    match severity {
         v1::Severity::Critical => "critical",
         v1::Severity::Warning => "warning",
         v1::Severity::Notice | v1::Severity::Unspecified => "notice",
@@ -106,8 +106,8 @@ pub(super) fn check_problems(status: &v1::StatusResponse) -> Result<(), Failure>
     }
 }
 
-fn role(role_name: v1::Role) -> &'static str {
-    match role_name {
+fn role_name(role: v1::Role) -> &'static str {
+    match role {
         v1::Role::Unknown => "unknown",
         v1::Role::Leader => "leader",
         v1::Role::Follower => "follower",
@@ -145,7 +145,7 @@ pub(super) fn document(status: &v1::StatusResponse) -> Value {
         })
         .collect();
     let groups: Vec<Value> = status.groups.iter().map(group_document).collect();
-    let problem = |p: &v1::Problem| json!({ "severity": severity(p.severity()), "code": p.code, "text": p.text, "advice": p.advice });
+    let problem = |p: &v1::Problem| json!({ "severity": severity_name(p.severity()), "code": p.code, "text": p.text, "advice": p.advice });
     let problems: Vec<Value> = status.problems.iter().map(problem).collect();
     json!({
         "cluster_id": status.cluster_id,
@@ -164,7 +164,7 @@ fn group_document(group: &v1::Group) -> Value {
         .map(|r| {
             json!({
                 "node": r.node,
-                "role": role(r.role()),
+                "role": role_name(r.role()),
                 "last_index": r.last_index,
                 "applied_index": r.applied_index,
                 "lag": r.lag,

@@ -32,9 +32,9 @@ fn join(driver: &mut Driver, node: u64, incarnation: u64, zone: &str) -> Reply {
         .0
 }
 
-fn shards(driver: &mut Driver, name: &str, create_namespace: u32) {
+fn create_namespace(driver: &mut Driver, name: &str, shards: u32) {
     let namespace = NamespaceName::parse(name).unwrap();
-    driver.run_leader(Op::CreateNamespace { namespace, shards: create_namespace }).0.unwrap();
+    driver.run_leader(Op::CreateNamespace { namespace, shards }).0.unwrap();
 }
 
 fn reason(reply: Reply) -> Option<Reason> {
@@ -60,7 +60,7 @@ fn rebalance(driver: &mut Driver, usable: &[u64]) -> usize {
 #[test]
 fn node_must_join_as_new_and_then_gets_its_share_of_replicas() {
     let mut driver = Driver::formed_cluster(3);
-    shards(&mut driver, "orders", 9);
+    create_namespace(&mut driver, "orders", 9);
     let unknown = Op::JoinNode { node: node_record(4, 4), zone: "a".to_owned(), allow_new: false };
     assert_eq!(reason(driver.run_leader(unknown).0), Some(Reason::InvalidArgument));
     join(&mut driver, 4, 4, "").unwrap();
@@ -73,7 +73,7 @@ fn node_must_join_as_new_and_then_gets_its_share_of_replicas() {
 #[test]
 fn unreachable_node_gets_no_replicas() {
     let mut driver = Driver::formed_cluster(3);
-    shards(&mut driver, "orders", 9);
+    create_namespace(&mut driver, "orders", 9);
     join(&mut driver, 4, 4, "").unwrap();
     assert_eq!(rebalance(&mut driver, &[1, 2, 3]), 0);
 }
@@ -96,11 +96,11 @@ fn replicas_are_spread_over_all_zones() {
     for node in 1..=3 {
         join(&mut driver, node, node, "a").unwrap();
     }
-    shards(&mut driver, "orders", 4);
+    create_namespace(&mut driver, "orders", 4);
     join(&mut driver, 4, 4, "b").unwrap();
     join(&mut driver, 5, 5, "c").unwrap();
     rebalance(&mut driver, &[1, 2, 3, 4, 5]);
-    shards(&mut driver, "later", 4);
+    create_namespace(&mut driver, "later", 4);
     for placement in system(&driver).groups() {
         assert_eq!(system(&driver).zone_count(&placement.nodes), 3, "{placement:?}");
     }
@@ -114,7 +114,7 @@ fn replicas_are_spread_over_all_zones() {
 #[test]
 fn removed_node_is_forgotten_only_after_its_replicas_moved() {
     let mut driver = Driver::formed_cluster(4);
-    shards(&mut driver, "orders", 8);
+    create_namespace(&mut driver, "orders", 8);
     driver.run_leader(Op::RemoveNode { node: id(2) }).0.unwrap();
     assert_eq!(reason(driver.run_leader(Op::ForgetNode { node: id(2) }).0), Some(Reason::QuorumAtRisk));
     assert_eq!(system(&driver).system_voters(&ids(&[1, 2, 3])), ids(&[1, 3, 4]));
@@ -164,7 +164,7 @@ fn stale_moves_are_ignored_and_a_moved_group_has_no_initial_voters() {
 #[test]
 fn move_to_a_removed_node_is_retargeted() {
     let mut driver = Driver::formed_cluster(3);
-    shards(&mut driver, "orders", 9);
+    create_namespace(&mut driver, "orders", 9);
     join(&mut driver, 4, 4, "").unwrap();
     // Start the maximum number of concurrent moves to node 4, which then fails.
     let usable = |lost: u64| move |n: NodeId| n.get() != lost;

@@ -104,11 +104,11 @@ impl Cluster {
         self.system.machine.system().unwrap().groups().iter().map(|placement| placement.group).collect()
     }
 
-    fn act(&mut self, perform: &Action) {
+    fn act(&mut self, action: &Action) {
         let shard = |pick: &usize, shards: &BTreeMap<GroupId, Driver>| {
             *shards.keys().nth(pick % shards.len()).unwrap()
         };
-        match perform {
+        match action {
             Action::Delete(ago) => {
                 let view = self.views[self.views.len().saturating_sub(ago + 1)].clone();
                 let revision = view.revision;

@@ -64,8 +64,8 @@ impl Pair {
         pair
     }
 
-    pub(crate) fn act(&mut self, perform: &Action) {
-        match perform {
+    pub(crate) fn act(&mut self, action: &Action) {
+        match action {
             Action::Tick(ms) => {
                 self.driver.time += ms;
                 let effects = self.driver.run_leader(Op::Tick).1;
@@ -139,7 +139,7 @@ impl Pair {
                 (0..4).for_each(|i| self.act(&Action::DeleteTopic(i)));
             }
             _ => {
-                let step = self.step(perform);
+                let step = self.step(action);
                 self.send(&step);
                 self.sent.push(step);
             }
@@ -166,7 +166,7 @@ impl Pair {
             Action::PublishEach(parts) => {
                 return self.driver.publish_each_step(self.session, &resolve_names(parts));
             }
-            Action::SettleHeld(held) => match self.held(held) {
+            Action::SettleHeld(held) => match self.settlement_for(held) {
                 Some((consumer, settlement)) => Op::Settle { consumer, settlements: vec![settlement] },
                 // No lease exists to settle.
                 None => Op::Purge { subscription: sub(SUBSCRIPTIONS[0]) },
@@ -284,22 +284,21 @@ impl Pair {
     }
 
     /// Builds a settlement from an existing lease, if the chosen consumer has one.
-    fn held(&self, settlement_for: &LeaseChoice) -> Option<(ConsumerId, Settlement)> {
+    fn settlement_for(&self, choice: &LeaseChoice) -> Option<(ConsumerId, Settlement)> {
         let holders = &self.model.consumers;
-        let (id, _) = holders.iter().nth(settlement_for.consumer % holders.len().max(1))?;
+        let (id, _) = holders.iter().nth(choice.consumer % holders.len().max(1))?;
         let leases = self.driver.state().leases_of(*id);
-        let lease = leases.get(settlement_for.lease % leases.len().max(1))?;
-        let first = lease.position + settlement_for.skip % lease.count;
-        let last = lease.position + lease.count - 1 + settlement_for.beyond;
-        let (attempt, verdict) =
-            (lease.attempt + u32::from(!settlement_for.correct_attempt), settlement_for.verdict);
+        let lease = leases.get(choice.lease % leases.len().max(1))?;
+        let first = lease.position + choice.skip % lease.count;
+        let last = lease.position + lease.count - 1 + choice.beyond;
+        let (attempt, verdict) = (lease.attempt + u32::from(!choice.correct_attempt), choice.verdict);
         Some((*id, Settlement { first, last, attempt, verdict }))
     }
 
     /// Like [`Self::settlement_for`], for a commit. A consumer without an identity gets an unknown token, so the commit
     /// is refused.
     fn commit_settle_for(&self, held: &LeaseChoice) -> Option<CommitSettle> {
-        let (id, settlement) = self.held(held)?;
+        let (id, settlement) = self.settlement_for(held)?;
         let holder = &self.model.consumers[&id];
         Some(CommitSettle {
             subscription: sub(holder.subscription),

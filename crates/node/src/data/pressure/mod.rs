@@ -151,12 +151,12 @@ impl Pressure {
 
     /// Records the shortages that a node reported.
     pub(crate) fn record_node(&self, node: NodeId, shortage: Shortage) {
-        self.change(|state| state.reported.record_node(node, shortage));
+        self.update_state(|state| state.reported.record_node(node, shortage));
     }
 
     /// Records the shortages because of which a group's leader refuses publishes.
     pub(crate) fn record_leader(&self, group: GroupId, shortage: Shortage) {
-        self.change(|state| state.reported.record_leader(group, shortage));
+        self.update_state(|state| state.reported.record_leader(group, shortage));
     }
 
     /// Returns the shortages that a node last reported.
@@ -242,7 +242,7 @@ impl Pressure {
         if let Some(free) = free_bytes {
             self.inner.free_bytes.store(free, Ordering::Relaxed);
         }
-        self.change(|state| {
+        self.update_state(|state| {
             let previous = state.reported.of_node(me);
             if let Some(free) = free_bytes {
                 state.disk.check_min(free, watermarks.disk_free_bytes_min);
@@ -264,9 +264,9 @@ impl Pressure {
         });
     }
 
-    fn change(&self, update_state: impl FnOnce(&mut State)) {
+    fn update_state(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
-        update_state(&mut state);
+        change(&mut state);
         self.inner
             .may_block
             .store(state.own().is_any() || state.reported.any_leader_blocked(), Ordering::Relaxed);
