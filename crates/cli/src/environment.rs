@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 const PREFIX: &str = "QUORATE_";
 
-/// Returns those of `names` that start with `QUORATE_` but match no setting, and are probably typos.
+/// Returns the `names` that start with `QUORATE_` but match no setting, and are probably typos.
 ///
 /// Such a name deserves only a warning, because an orchestrator may set its own variables. For a service called
 /// `quorate`, Kubernetes sets `QUORATE_SERVICE_HOST`, `QUORATE_PORT` and others.

@@ -238,7 +238,7 @@ impl Replica {
         (state.machine.applied(), state.membership.clone())
     }
 
-    /// Returns index and checksum of the blocks that the sender of a snapshot can skip: those of applied entries, and
+    /// Returns index and checksum of the blocks that the sender of a snapshot can skip: the blocks of applied entries, and
     /// those received in an earlier transfer. Blocks of later entries do not count, because installing the snapshot may
     /// truncate them.
     pub(crate) fn stable_blocks(&self) -> Vec<(u64, u32)> {

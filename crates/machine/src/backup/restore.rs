@@ -48,7 +48,7 @@ pub struct Restore {
 pub enum RestoreStep {
     /// The first step, which starts the restore. The shard must be empty.
     Begin(ShardHeader),
-    /// Loads rows other than those of blocks.
+    /// Loads all rows except block rows.
     Rows(Vec<EncodedRow>),
     /// Loads block rows. The log entry's block contains their payloads, in the same order.
     Blocks(Vec<RestoreEntry>),

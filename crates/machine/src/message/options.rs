@@ -137,7 +137,7 @@ impl MessageOptions {
         Ok(())
     }
 
-    /// Appends the encoding: `[flags u8]`, followed by those of these fields that are set: `[key u64 u64][message id
+    /// Appends the encoding: `[flags u8]`, followed by the fields that are set: `[key u64 u64][message id
     /// u64 u64][priority u8][ttl u64][deliver at u64][delay u64]`. A tombstone is only a flag.
     pub(crate) fn append(&self, out: &mut Vec<u8>) {
         let flags = [

@@ -12,7 +12,7 @@
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
 //! Flag 1 is `create_topic` and flag 2 is `mandatory`.
 //!
-//! A *run* is consecutive messages with the same subject and options. The payloads are not encoded here: those of each
+//! A *run* is consecutive messages with the same subject and options. The payloads are not encoded here: the payloads of each
 //! publish form one *fragment* of the log entry's block (see [`crate::block`]).
 
 use crate::message::options::MessageOptions;

@@ -5,7 +5,7 @@ use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::shard::{KeyIndex, LatestEntry};
 
 /// Offsets per page. In the worst case each has an index entry of up to 23 bytes, so the row stays within 64 KiB. A
-/// publish rewrites the pages of its own offsets and those of the messages that it supersedes.
+/// publish rewrites the pages of its own offsets and of the messages that it supersedes.
 pub(crate) const OFFSETS_PER_PAGE: u64 = 1_024;
 
 /// Encodes the page with this number; `None` if it is empty.

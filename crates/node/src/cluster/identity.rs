@@ -196,7 +196,7 @@ async fn read_copy(disk: &dyn Disk, path: &str) -> Result<Option<Identity>, Iden
     bytes.map(|bytes| Identity::parse(&bytes)).transpose()
 }
 
-/// Issues the boot IDs of the node's sessions: strictly increasing, and above those of earlier starts. Cheap to clone.
+/// Issues the boot IDs of the node's sessions: strictly increasing, and above the IDs of earlier starts. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct BootCounter(Arc<AtomicU64>);
 

@@ -79,7 +79,7 @@ struct ScanResult {
     bytes: usize,
 }
 
-/// Reads the next messages of a topic and selects those that match the subscription.
+/// Reads the next messages of a topic and selects the messages that match the subscription.
 ///
 /// # Errors
 /// When a block cannot be read, or was deleted in the meantime.

@@ -1,4 +1,4 @@
-//! Writing a group's snapshots, and receiving and installing those of other replicas.
+//! Writing a group's snapshots, and receiving and installing snapshots from other replicas.
 //!
 //! A snapshot holds the rows and lists the *live blocks*: the entries whose message payloads the state machine still
 //! needs. The blocks themselves are in the log, so a replica receives the ones that it lacks before the install.

@@ -211,7 +211,7 @@ fn runs_fit_block(runs: &[RetainedRun], (first, count): (u64, u32)) -> bool {
 }
 
 impl Shard {
-    /// Bytes of log entries that compaction would free, including those that retention still covers.
+    /// Bytes of log entries that compaction would free, including entries that retention still covers.
     #[must_use]
     pub fn compactable_bytes(&self) -> u64 {
         self.compaction.wasted_bytes

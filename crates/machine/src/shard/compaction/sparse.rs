@@ -140,7 +140,7 @@ impl SparseSearch {
 }
 
 impl Subscription {
-    /// The runs that begin at `from` or later: first those of the queue, then the dead letters.
+    /// The runs that begin at `from` or later: first the queued runs, then the dead letters.
     fn runs_from(&self, from: RunLocation) -> impl Iterator<Item = (RunLocation, Run)> {
         let (position, number) = match from {
             RunLocation::Queued(position) => (self.next_run_start(position), 0),

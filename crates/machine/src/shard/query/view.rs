@@ -234,7 +234,7 @@ impl Shard {
         self.topics.get(&topic).map_or(0, |topic| topic.offset_of_newest(count))
     }
 
-    /// Whether the shard has any consumer, including those of ended sessions that still hold leases.
+    /// Whether the shard has any consumer, including consumers of ended sessions that still hold leases.
     #[must_use]
     pub fn has_consumers(&self) -> bool {
         !self.consumers.is_empty()

@@ -179,7 +179,7 @@ impl Shard {
         self.resume_backfill((topic, subscription), ctx);
     }
 
-    /// Restarts the backfill after a seek to `from`. All bindings select from that offset on, including those that
+    /// Restarts the backfill after a seek to `from`. All bindings select from that offset on, including bindings that
     /// started later.
     pub(crate) fn restart_backfill(
         &mut self,

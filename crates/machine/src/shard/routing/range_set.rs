@@ -13,7 +13,7 @@ pub(crate) fn union_by_owner<T: Copy + Ord>(mut ranges: Vec<(T, MessageRange)>) 
     ranges
 }
 
-/// Sorts ranges and joins those that are adjacent or overlap.
+/// Sorts ranges and joins the ranges that are adjacent or overlap.
 pub(crate) fn union(mut ranges: Vec<MessageRange>) -> Vec<MessageRange> {
     ranges.sort_unstable();
     ranges.dedup_by(|next, range| try_join(range, *next));

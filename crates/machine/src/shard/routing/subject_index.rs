@@ -101,7 +101,7 @@ impl SubjectIndex {
         self.subject_filters
     }
 
-    /// Adds the targets of all filters that match the subject to `matches`, except those of `#`. A target is added once
+    /// Adds the targets of all filters that match the subject to `matches`, except the targets of `#`. A target is added once
     /// for each matching filter. Returns the number of steps (nodes visited and targets added), and stops early after
     /// about `steps_max`.
     pub(crate) fn search<'a>(

@@ -36,7 +36,7 @@ impl DeadRun {
             && (self.reason, self.dead_lettered_at) == (next.reason, next.dead_lettered_at)
     }
 
-    /// The `count` messages that follow the first `skipped`. The bytes of all parts add up to those of the run.
+    /// The `count` messages that follow the first `skipped`. The bytes of all parts add up to the size of the run.
     fn part(&self, skipped: u64, count: u64) -> Self {
         let bytes_before = |messages: u64| {
             let bytes = u128::from(self.bytes) * u128::from(messages) / u128::from(self.run.count.max(1));

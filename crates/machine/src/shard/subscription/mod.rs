@@ -127,7 +127,7 @@ pub(crate) struct Subscription {
     pub(crate) dead_letters: DeadLetters,
     /// Attached consumers whose session has not ended. Derived.
     pub(crate) consumers: BTreeSet<ConsumerId>,
-    /// Consumers by identity token, including those of ended sessions that still hold leases. Derived.
+    /// Consumers by identity token, including consumers of ended sessions that still hold leases. Derived.
     pub(crate) identities: BTreeMap<ConsumerToken, ConsumerId>,
     /// Attached consumers that have credit left. Derived.
     pub(crate) with_credit: RoundRobin,

@@ -73,7 +73,7 @@ impl Watermarks {
     }
 }
 
-/// This node's view of its own shortages and those of other nodes. Cheap to clone.
+/// This node's view of its own shortages and the shortages of other nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Pressure {
     inner: Arc<Inner>,
